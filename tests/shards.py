@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from tests.kernel import uml_kernel
 
 from ovenbird.host.ipsec.checks import PACKAGES as STRONGSWAN
+from ovenbird_lab.drill.guarantees.ordinary import table as ordinary
 from ovenbird_lab.drill.guarantees.table import HOSTS, UPLINKS
 
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
@@ -143,12 +144,23 @@ _LAYOUT_RECOVERY = (f"{_LAYOUT[0]}::test_recovery",)
 _IDLE_SHARDS = tuple(
     Shard(name=f"idle-{hosts}", paths=_IDLE, cases=(f"-{hosts}]",), is_mostly_idle=True) for hosts in HOSTS
 )
+_ORDINARY = _files("lab", "drill/ordinary")
+_ORDINARY_SHARDS = tuple(
+    Shard(
+        name=f"ordinary-{uplink}-{placement}",
+        paths=_ORDINARY,
+        cases=(f"[{uplink}-{placement}-",),
+        packages=(*CI_PACKAGES, "keepalived"),
+    )
+    for uplink in ordinary.UPLINKS
+    for placement in ordinary.PLACEMENTS
+)
 INDEPENDENT = _files("hosts", "host_network_managers")
 """Their tests share no machine and wait for DHCP leases to expire, so several run at a time."""
 
 CI = (
     Shard(name="ci-daemons", paths=("tests/daemons/", "tests/ovsdb/"), is_ci=True, is_mostly_idle=True),
-    Shard(name="ci-guarantees", paths=_GUARANTEES, is_ci=True),
+    Shard(name="ci-guarantees", paths=_GUARANTEES + _ORDINARY, is_ci=True),
     Shard(name="ci-core", paths=("tests/core/",), is_ci=True),
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
     Shard(
@@ -182,6 +194,7 @@ OTHERS = (
     Shard(name="lab-active-active", paths=_files("lab", "gateways/active_active gateways/active_active_upgrade")),
     *(Shard(name=f"guarantees-{uplink}", paths=_GUARANTEES, cases=(f"[{uplink}-",)) for uplink in UPLINKS),
     *_IDLE_SHARDS,
+    *_ORDINARY_SHARDS,
     Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
     Shard(name="lab-site-balancers", paths=_files("lab/site", "unreachable_targets")),
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
@@ -235,6 +248,7 @@ OTHERS = (
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
     _kernel("bgp", _GUARANTEES, "[bgp-dedicated"),
+    _kernel("ordinary", _ORDINARY, "[bgp-"),
     _kernel("limits", _EXHAUSTION, "untouched", "limit"),
     _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
     _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlans"), *_WORKLOAD_CASES.split()),
@@ -262,8 +276,8 @@ _FOR_RELEASES = (
 _WITH_DAEMONS = [shard for shard in CI if shard.name in ("ci-daemons", "ci-labs", "ci-features", "ci-cluster")]
 OTHERS += tuple(shard.on(ovn) for ovn in ("26.03", "26.09") for shard in (*_WITH_DAEMONS, *_FOR_RELEASES[:2]))
 OTHERS += (_FOR_RELEASES[2].on("26.03"),)
-_ON_REFERENCE = ("lab-gateways", "lab-forwarding", "lab-failover", "lab-features", *(one.name for one in _IDLE_SHARDS))
-OTHERS += tuple(shard.on(REFERENCE_OVN) for shard in OTHERS if shard.name in _ON_REFERENCE)
+_ON_REFERENCE = ("lab-gateways", "lab-forwarding", "lab-failover", "lab-features", "idle-", "ordinary-")
+OTHERS += tuple(shard.on(REFERENCE_OVN) for shard in OTHERS if shard.name.startswith(_ON_REFERENCE))
 BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS, *_FOR_RELEASES)}
 
 

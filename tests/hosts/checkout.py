@@ -15,7 +15,7 @@ PLACE = "/srv/ovenbird"
 _WHEELS = "/srv/wheels"
 NOT_COPIED = (".git", ".venv", ".*_cache", "__pycache__", "dist")
 _PIP_S = 1800
-TOOLS = (*CI_PACKAGES, "git", "gcc", "libc6-dev")
+TOOLS = (*CI_PACKAGES, "git", "gcc", "libc6-dev", "keepalived")
 
 
 def copy_checkout(disk: Path, release: str) -> None:

@@ -201,6 +201,8 @@ class GatewaySettings:
     lost_after_s: int = 300
     """A gateway not known to be healthy for this long gets the lowest priority wherever it is a standby."""
     arp_frames_per_s: int = 10
+    move_on_loss: bool = False
+    """Whether partial loss moves routers, although a full link looks the same as a faulty one."""
 
 
 MAX_PROBE_MS = 3_600_000
@@ -210,7 +212,7 @@ GATEWAY_BOUNDS = {
     "lost_after_s": (10, 86400),
     "arp_frames_per_s": (2, 1000),
 }
-"""The minimum and maximum of each field of `GatewaySettings`."""
+"""The minimum and maximum of each number in `GatewaySettings`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

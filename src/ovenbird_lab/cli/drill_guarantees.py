@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
 from dataclasses import asdict
 from itertools import product
 from pathlib import Path
@@ -11,7 +13,10 @@ import click
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.drill_connections import prepare_own_lab
-from ovenbird_lab.drill.guarantees.table import CONDITIONS, EVENTS, LAYOUTS, TWO, Case, Cell
+from ovenbird_lab.drill.guarantees.ordinary import table as ordinary
+from ovenbird_lab.drill.guarantees.table import CONDITIONS, DEDICATED, EVENTS, LAYOUTS, TWO, Case, Cell, Layout
+
+_ORDINARY_LABS = tuple(f"{uplink}-{DEDICATED}" for uplink in ordinary.UPLINKS)
 
 
 @click.command(
@@ -28,7 +33,17 @@ Example: ovenbird drill guarantees bgp-three --condition normal --event ip-dropp
     multiple=True,
     help="The state of the cluster during the events.  [default: all]",
 )
-@click.option("--event", "events", type=click.Choice(EVENTS), multiple=True, help="The event to test.  [default: all]")
+@click.option(
+    "--event",
+    "events",
+    type=click.Choice((*EVENTS, *ordinary.EVENTS)),
+    metavar="EVENT",
+    multiple=True,
+    help=f"The event to test: {', '.join(EVENTS)}, or an ordinary one such as uplink-full.  [default: all]",
+)
+@click.option(
+    "--ordinary", "is_ordinary", is_flag=True, help="Test events in which no gateway is broken, beside stock OVN."
+)
 @click.option(
     "--into",
     type=click.Path(file_okay=False, path_type=Path),
@@ -38,21 +53,27 @@ Example: ovenbird drill guarantees bgp-three --condition normal --event ip-dropp
 )
 @output_option
 def guarantees(
-    labs: tuple[str, ...], conditions: tuple[str, ...], events: tuple[str, ...], into: Path, output: str
+    labs: tuple[str, ...],
+    conditions: tuple[str, ...],
+    events: tuple[str, ...],
+    into: Path,
+    output: str,
+    *,
+    is_ordinary: bool,
 ) -> None:
     """Measure what survives each gateway failure.
 
     The command builds labs of its own, one after the other, with all gateway modes and services. LAB is an uplink
     (plain, vlan, bond or bgp) and a set of hosts (dedicated, three or two), such as vlan-two. The default is all
-    twelve, which take about eight minutes each.
+    twelve, which take about eight minutes each. Ordinary events run in plain-dedicated and bgp-dedicated.
     """
     from ovenbird_lab.drill.guarantees.results import publish
-    from ovenbird_lab.drill.guarantees.run import run_case
-    from ovenbird_lab.drill.guarantees.site import running_site
     from ovenbird_lab.lab import pacemaker
 
+    layouts = [LAYOUTS[lab] for lab in dict.fromkeys(labs or (_ORDINARY_LABS if is_ordinary else LAYOUTS))]
+    if problems := list(_misfits(labs, conditions, events, is_ordinary=is_ordinary)):
+        raise click.UsageError("\n".join(problems))
     name = prepare_own_lab("guarantees")
-    layouts = [LAYOUTS[lab] for lab in dict.fromkeys(labs or LAYOUTS)]
     if any(layout.hosts == TWO for layout in layouts):
         pacemaker.require()
     try:
@@ -60,17 +81,57 @@ def guarantees(
     except OSError as error:
         message, hint = f"cannot write the results to {into}", "choose another directory with --into"
         raise UserError(message, subject=str(into), evidence=error.strerror or "", hint=hint) from error
-    cells: list[Cell] = []
+    cells: list[Cell | ordinary.Cell] = []
     for layout in layouts:
         say(f"starting the lab {layout.name}")
-        with running_site(name, layout) as site:
-            for condition, event in dict.fromkeys(product(conditions or CONDITIONS, events or EVENTS)):
-                for cell in run_case(site, Case(layout=layout, condition=condition, event=event)):
-                    say(f"{cell.case.name}: {'; '.join(cell.failures()) or 'as expected'}")
-                    publish([cell], into)
-                    cells.append(cell)
+        measuring = _ordinary_cells(name, layout, events) if is_ordinary else _cells(name, layout, conditions, events)
+        with closing(measuring):
+            for cell in measuring:
+                say(f"{cell.case.name}: {'; '.join(cell.failures()) or 'as expected'}")
+                publish([cell], into)
+                cells.append(cell)
     failures = [f"{cell.case.name}: {failure}" for cell in cells for failure in cell.failures()]
     verdict = "fail" if failures else "pass"
     data = {"outcome": verdict, "reasons": failures, "page": str(page), "cells": [asdict(cell) for cell in cells]}
     emit(data, output, lambda: "\n".join([f"{verdict.upper()}: the results are in {page}", *failures]))
     click.get_current_context().exit(1 if failures else 0)
+
+
+def _misfits(
+    labs: Sequence[str], conditions: Sequence[str], events: Sequence[str], *, is_ordinary: bool
+) -> Iterator[str]:
+    """Yield the arguments that belong to the other table."""
+    if not is_ordinary:
+        yield from (f"the event {event} needs --ordinary" for event in events if event not in EVENTS)
+        return
+    yield from (
+        f"{lab} has no ordinary events; use {' or '.join(_ORDINARY_LABS)}" for lab in labs if lab not in _ORDINARY_LABS
+    )
+    uplinks = {LAYOUTS[lab].uplink for lab in labs or _ORDINARY_LABS}
+    for event in events:
+        if event not in ordinary.EVENTS:
+            yield f"{event} is not an ordinary event; omit --ordinary"
+        elif uplinks.isdisjoint(needed := ordinary.EVENTS[event].uplinks):
+            yield f"the event {event} needs the lab {needed[0]}-{DEDICATED}"
+    if conditions:
+        yield "--condition does not apply to ordinary events"
+
+
+def _cells(name: str, layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> Generator[Cell, None, None]:
+    from ovenbird_lab.drill.guarantees.run import run_case
+    from ovenbird_lab.drill.guarantees.site import running_site
+
+    with running_site(name, layout) as site:
+        for condition, event in dict.fromkeys(product(conditions or CONDITIONS, events or EVENTS)):
+            yield from run_case(site, Case(layout=layout, condition=condition, event=event))
+
+
+def _ordinary_cells(name: str, layout: Layout, events: Sequence[str]) -> Generator[ordinary.Cell, None, None]:
+    from ovenbird_lab.drill.guarantees.ordinary.events import require_programs
+    from ovenbird_lab.drill.guarantees.ordinary.run import run_case
+    from ovenbird_lab.drill.guarantees.ordinary.site import running_site
+
+    if cases := [case for case in ordinary.cases(layout.uplink) if not events or case.event in events]:
+        require_programs(case.event for case in cases)
+        with running_site(name, layout.uplink) as site:
+            yield from (run_case(site, case) for case in cases)

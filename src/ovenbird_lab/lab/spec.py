@@ -213,10 +213,14 @@ class _Parser:
         if not isinstance(value, dict) or set(value) - usual.keys():
             self.problem(f"`gateways` must be a mapping with only {', '.join(usual)}", "gateways")
             return GatewaySettings()
-        numbers = {name: self.number(value, name, usual[name], *GATEWAY_BOUNDS[name], "gateways") for name in usual}
+        numbers = {
+            name: self.number(value, name, usual[name], *GATEWAY_BOUNDS[name], "gateways") for name in GATEWAY_BOUNDS
+        }
         if numbers["longest_hold_down_s"] < numbers["hold_down_s"]:
             self.problem("`longest_hold_down_s` is less than `hold_down_s`", "gateways", "longest_hold_down_s")
-        return GatewaySettings(**numbers)
+        if not isinstance(move_on_loss := value.get("move_on_loss", False), bool):
+            self.problem("`move_on_loss` must be true or false", "gateways", "move_on_loss")
+        return GatewaySettings(**numbers, move_on_loss=move_on_loss is True)
 
     def nodes(self, value: Any, underlay: ipaddress.IPv4Network, *, active_backup: bool) -> tuple[NodeSpec, ...]:
         if not isinstance(value, list | tuple) or not value or not all(isinstance(item, dict) for item in value):

@@ -9,7 +9,7 @@ from tests.cache import CHECKOUT
 from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.guarantees import table
 from ovenbird_lab.drill.guarantees.page import markdown
-from ovenbird_lab.drill.guarantees.results import PAGE, RESULTS, publish, read_cells
+from ovenbird_lab.drill.guarantees.results import PAGE, RESULTS, page_of, publish, read_cells
 from ovenbird_lab.drill.guarantees.table import LAYOUTS, ROUTERS, Case, Cell, Impact
 from ovenbird_lab.drill.guarantees.truth import status_error
 
@@ -77,4 +77,4 @@ def test_damaged_results_are_reported_and_kept(tmp_path):
 
 
 def test_published_page_is_that_of_the_published_results():
-    assert (CHECKOUT / "docs" / PAGE).read_text() == markdown(read_cells(CHECKOUT / "docs"))
+    assert (CHECKOUT / "docs" / PAGE).read_text() == page_of(CHECKOUT / "docs")

@@ -1,12 +1,13 @@
 """What a gateway probes with IP packets, and what it concludes from the replies."""
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
 from ovenbird.model.objects.kinds import ExternalNetwork
 from ovenbird.plan.gateway_host.announcing import Announcement, Ingress, Owner
-from ovenbird.plan.gateway_host.ip_probing import IpProber, Subject
+from ovenbird.plan.gateway_host.ip_probing import IpProber, Subject, latest_sources
 from ovenbird.plan.gateway_host.ip_targets import ip_targets, sources_of
 from ovenbird.plan.gateway_host.peers import IpNews
 
@@ -48,19 +49,19 @@ def test_probes_come_from_a_routers_own_address_and_never_from_a_floating_ip():
 
 
 class Gateway:
-    def __init__(self, names=(V4,), targets=("a",), **options):
-        self.prober, self.now_s = IpProber("ext", **options), 0.0
-        self.names, self.targets, self.arrived = names, targets, set()
+    def __init__(self, names=(V4,), targets=("a",), sources=("r1",)):
+        self.prober, self.now_s = IpProber("ext"), 0.0
+        self.names, self.targets, self.sources, self.arrived = names, targets, sources, set()
 
-    def run(self, seconds, answers, *, is_active=True, can_probe=True, **news):
-        """Return the probes that were sent. A standby's replies arrive by another gateway."""
+    def run(self, seconds, answers, *, news=None, with_traffic=(), **known):
+        """Return the probes that were sent."""
         sent = []
         for _ in range(2 * seconds):
             self.now_s += 0.5
-            subject = Subject(targets=self.targets, is_active=is_active, can_probe=can_probe)
-            self.prober.set_subjects(dict.fromkeys(self.names, subject))
-            replies, relayed = (self.arrived, ()) if is_active else ((), self.arrived)
-            self.prober.judge(replies, relayed, [IpNews(**news)], self.now_s)
+            subject = Subject(**{"targets": self.targets, "sources": self.sources, "can_probe": True, **known})
+            busy = self.prober.watched.intersection(with_traffic)
+            self.prober.set_subjects({name: replace(subject, has_traffic=name in busy) for name in self.names})
+            self.prober.judge(self.arrived, [news or IpNews()], self.now_s)
             probes = self.prober.due(self.now_s)
             self.arrived = {probe.number for probe in probes if answers(probe)}
             sent += probes
@@ -101,71 +102,80 @@ def test_silence_that_another_check_explains_does_not_count():
     gateway = Gateway()
     gateway.run(3, everything)
     assert gateway.run(10, nothing, can_probe=False) == []
-    assert not (gateway.result.is_failing or gateway.result.is_working)
+    assert not (gateway.result.is_silent or gateway.result.is_working)
 
 
 def test_rate_does_not_grow_with_the_networks_and_all_are_probed():
     names = [f"next hop of v{number}" for number in range(200)]
     sent = Gateway(names).run(20, everything)
-    assert len(sent) <= 20 * 30
+    assert len(sent) <= 20 * 16
     assert Counter(probe.path for probe in sent).keys() == set(names)
 
 
-def test_standby_probes_only_until_its_failure_has_ended():
+def test_path_works_while_any_address_gets_a_reply_from_any_target():
+    gateway = Gateway(targets=("a", "b"), sources=("r1", "r2", "r3"))
+    gateway.run(3, everything)
+    for _ in range(10):
+        gateway.run(1, lambda probe: (probe.source, probe.target) == ("r3", "b"))
+        assert not gateway.result.is_silent
+    assert (gateway.result.is_working, gateway.result.source) == (True, "r3")
+
+
+def test_router_that_has_just_arrived_is_probed_until_it_gets_a_reply():
+    gateway = Gateway()
+    gateway.run(3, everything)
+    gateway.sources = latest_sources(gateway.sources, ["r1", "r2"])
+    gateway.run(3, lambda probe: probe.source == "r1")
+    assert (gateway.result.is_working, gateway.result.source) == (True, "r1")
+    gateway.run(1, everything)
+    assert gateway.result.source == "r2"
+
+
+def test_standby_sends_nothing_and_keeps_its_failure_unless_the_active_gateway_has_shared_it():
     gateway = Gateway()
     gateway.run(3, everything)
     gateway.run(4, nothing)
-    assert gateway.run(20, nothing, is_active=False)
-    assert gateway.result.is_silent
-    gateway.run(3, everything, is_active=False)
-    assert not gateway.result.is_failing
-    assert gateway.run(5, everything, is_active=False) == []
+    assert gateway.run(20, everything, sources=()) == []
+    assert gateway.result.is_blocked
+    gateway.run(1, nothing, sources=(), news=IpNews(recovered=(V4,)))
+    assert not gateway.result.is_silent
 
 
-def test_standby_forgets_a_failure_that_the_active_gateway_has_shared():
-    gateway = Gateway()
+@pytest.mark.parametrize(
+    ("known", "is_blocked"),
+    [
+        ({}, True),
+        ({"with_traffic": (V4,)}, False),
+        ({"with_traffic": (V6,)}, False),
+        ({"with_traffic": (V4,), "news": IpNews(working=(V4,))}, False),
+        ({"answers_host": False}, False),
+        ({"answers_host": True}, True),
+    ],
+)
+def test_silent_uplink_is_blocked_only_if_nothing_shows_that_the_target_is_the_cause(known, is_blocked):
+    gateway = Gateway(names=(V4, V6))
     gateway.run(3, everything)
-    gateway.run(4, nothing)
-    gateway.run(1, nothing, is_active=False, recovered=(V4,))
-    assert not gateway.result.is_failing
+    gateway.run(4, nothing, **known)
+    assert (gateway.result.is_silent, gateway.result.is_blocked, gateway.prober.is_blocked) == (
+        True,
+        is_blocked,
+        is_blocked,
+    )
 
 
-def only_small(probe):
-    return not probe.is_full_size
-
-
-def test_loss_of_large_packets_counts_only_if_the_target_answers_them_to_some_gateway():
-    gateway = Gateway(sends_full_size=True)
-    gateway.run(30, only_small)
-    assert gateway.result.is_working
-    gateway.run(20, only_small, has_full_size_reply=True)
-    assert gateway.result.is_lossy
-
-    alone = Gateway(sends_full_size=True)
-    alone.run(30, everything)
-    alone.run(20, only_small)
-    assert alone.result.is_lossy
-
-
-def test_silent_uplink_with_traffic_is_blocked_only_while_another_gateway_gets_replies():
+def test_target_that_never_replied_counts_only_if_it_answers_the_host_or_another_gateway():
     gateway = Gateway()
-    gateway.run(3, everything)
-    gateway.run(4, nothing)
-    assert gateway.prober.is_blocked
-    gateway.prober.has_traffic = True
-    gateway.run(60, nothing)
+    gateway.run(10, nothing)
     assert not gateway.prober.is_blocked
-    gateway.run(1, nothing, working=(V4,))
+    gateway.run(1, nothing, news=IpNews(working=(V4,)))
+    assert gateway.prober.is_blocked
+    gateway.run(1, nothing, answers_host=True)
     assert gateway.prober.is_blocked
 
 
-def test_uplink_is_not_blocked_by_a_target_that_never_replied_or_while_another_network_works():
-    ignored = Gateway()
-    ignored.run(10, nothing)
-    assert not ignored.prober.is_blocked
-
+def test_uplink_is_not_blocked_while_another_network_works():
     gateway = Gateway(names=(V4, "next hop of other"))
     gateway.run(3, everything)
-    gateway.run(10, lambda probe: probe.path != V4, working=(V4,))
-    assert gateway.result.is_silent
+    gateway.run(10, lambda probe: probe.path != V4, news=IpNews(working=(V4,)))
+    assert gateway.result.is_blocked
     assert not gateway.prober.is_blocked

@@ -6,7 +6,8 @@ import pytest
 
 from ovenbird.plan.diagnosis.upstream_faults import aging_findings
 from ovenbird.plan.gateway_host.neighbors import GONE_S, Neighbor, NeighborChecks
-from ovenbird.plan.gateway_host.probing import Prober, Subject
+from ovenbird.plan.gateway_host.probed_hop import Subject
+from ovenbird.plan.gateway_host.probing import Prober
 
 OLD, NEW = "02:00:00:00:00:01", "02:00:00:00:00:02"
 SERVER = Neighbor(vlan=0, address="172.16.0.60", mac=OLD)
@@ -32,6 +33,13 @@ class Segment:
 def test_replaced_machine_is_found_within_15_s():
     segment = Segment()
     segment.run(15, [NEW])
+    assert segment.checks.replaced() == {SERVER: NEW}
+
+
+def test_binding_that_differs_from_the_probed_next_hop_is_corrected_within_5_s():
+    segment = Segment(())
+    segment.checks.set_neighbors([SERVER], segment.now_s, doubted=[SERVER])
+    segment.run(5, [NEW])
     assert segment.checks.replaced() == {SERVER: NEW}
 
 

@@ -11,7 +11,8 @@ from ovenbird.host.workloads import upstream
 from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.gateway_host.peers import Experience
-from ovenbird.plan.gateway_host.probing import Prober, Subject
+from ovenbird.plan.gateway_host.probed_hop import Subject
+from ovenbird.plan.gateway_host.probing import Prober
 
 MAC = "02:00:00:00:00:01"
 
@@ -251,6 +252,27 @@ def test_silence_must_be_longer_than_what_the_other_gateways_see_by_chance(peers
     link.prober.hear(peers)
     link.until(State.BAD, nothing)
     assert link.prober.hops["router"].missed == misses
+
+
+@pytest.mark.parametrize(
+    ("has_alternative", "silent", "state"),
+    [(False, (crc32(b"router"),), State.BAD), (True, (crc32(b"router"),), State.OK), (True, (), State.BAD)],
+    ids=["only route", "ECMP", "ECMP, and it answers another gateway"],
+)
+def test_next_hop_that_ignores_probes_but_forwards_is_not_given_up_quickly(has_alternative, silent, state):
+    def forwards(_probe):
+        link.prober.hops["router"].forwarded_s = link.now_s
+        return False
+
+    link = gateway()
+    link.prober.set_subjects({"router": Subject(target="router", mtu=0, has_alternative=has_alternative)})
+    link.prober.hear([Experience(silent=silent)])
+    link.run(1.5, forwards)
+    assert link.prober.hops["router"].state is State.OK
+    link.run(20, forwards)
+    assert link.prober.hops["router"].state is state
+    link.run(3, nothing)
+    assert link.state() is State.BAD
 
 
 def test_silence_at_another_gateway_is_verified_at_once_and_so_is_its_end():

@@ -31,7 +31,7 @@ RUNNING = {name: DaemonReport(pid=1, alive=True) for name in (health.OVS_VSWITCH
 def cluster_of(gateways, computes, **settings):
     hosts = [Host(name=name, address="", roles=frozenset({Role.GATEWAY}), uplinks={"ext": "eth1"}) for name in gateways]
     hosts += [Host(name=name, address="", roles=frozenset({Role.COMPUTE})) for name in computes]
-    return Cluster(name="test", hosts=tuple(hosts), **{"manage_foreign_routers": True, **settings})
+    return Cluster(name="test", hosts=tuple(hosts), **{"manage_foreign_routers": True, "tls": "/keys", **settings})
 
 
 def declared_router(name, routes=(), **gateways):
@@ -88,6 +88,9 @@ class ControlRoom:
     def change_controller(self, watched=frozenset()):
         self.state = decision.take_over(decision.State(), self.nb, watched, self.now_s)
 
+    def move_on_loss(self):
+        self.cluster = replace(self.cluster, gateways=replace(self.cluster.gateways, move_on_loss=True))
+
     def request(self, port, gateway, cause=Cause.MOVE):
         number = self.requests[port].number + 1 if port in self.requests else 1
         self.requests[port] = Request(gateway=gateway, cause=cause, number=number)
@@ -105,6 +108,13 @@ class ControlRoom:
         for _ in range(seconds):
             self.decide()
             self.write()
+
+    def run_past_doubt(self):
+        """Run for half a second after sessions have failed, which shows that the others do not fail with them."""
+        self.run(1)
+        assert self.state.recheck_s <= 0.2
+        self.now_s -= 0.5
+        self.run(1)
 
     def seconds_until_on(self, port, gateway, limit_s=200):
         began_s = self.now_s

@@ -14,12 +14,15 @@ from ovenbird.plan.gateway_host.forwarding import Tunnels
 from ovenbird.plan.gateway_host.gate import Startup
 from ovenbird.plan.gateway_host.loss import BURST, InboundLoss, TunnelSampler
 from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
+from ovenbird.plan.gateway_host.probed_hop import Subject
+from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober
 from ovenbird.plan.gateway_host.yielding import Duty, Uplinks
 from ovenbird.plan.gateways import health
 
 FLOWS_S = 2.0
 """How long ovn-controller needs to install its flows after a boot."""
+RETRANSMIT_S = 2.0
+"""How long packets keep arriving after the outbound direction has failed."""
 PATH_AFTER = {sb.Step.TAKE_COPY: sb.Path.COPY, sb.Step.LEAVE_COPY: sb.Path.MEMBERS}
 OK, BAD = CheckResult(State.OK), CheckResult(State.BAD)
 
@@ -45,8 +48,7 @@ class Agent:
         self.inbound = InboundLoss()
         self.replies = []
         self.ip_prober = ip_probing.IpProber("ext")
-        self.ip_replies, self.relayed = set(), set()
-        self.source = next(iter(site.routers))
+        self.ip_replies, self.sources, self.reached_s = set(), (), site.now_s
         self.ping_s = 0
         self.heard = {}
         """Gateway -> its last message, and when that arrived."""
@@ -113,24 +115,22 @@ class Agent:
     def _probe_ip_paths(self):
         site, prober = self.site, self.ip_prober
         served = [router for router, address in site.addresses.items() if address in self.decision.answering]
-        if served and self.source not in served:
-            self.source = served[0]
-        can_probe = self.decision.may_probe and self.checks.get(NEXT_HOP, BAD).state is State.OK
-        subject = ip_probing.Subject(targets=("192.0.2.254",), is_active=bool(served), can_probe=can_probe)
+        self.sources = ip_probing.latest_sources(self.sources, served)
+        arrives = site.faults.ip_in.get(self.name, 0) < 1 and site.faults.ip_out.get(self.name, 0) < 1
+        has_clients = not site.faults.is_idle and set(served).difference(site.faults.blocked_routers)
+        self.reached_s = site.now_s if arrives else self.reached_s
+        is_retransmitting = site.faults.ip_in.get(self.name, 0) < 1 and site.now_s - self.reached_s < RETRANSMIT_S
+        subject = ip_probing.Subject(
+            targets=("192.0.2.254",),
+            sources=self.sources,
+            can_probe=self.decision.may_probe and self.checks.get(NEXT_HOP, BAD).state is State.OK,
+            has_traffic=bool(prober.watched and has_clients and is_retransmitting),
+        )
         prober.set_subjects({NEXT_HOP: subject})
 
         news = [site.agents[peer].ip_prober.news(site.now_s) for peer in self.messages if peer in site.agents]
-        prober.judge(self.ip_replies, self.relayed, news, site.now_s)
-        self.ip_replies, self.relayed = set(), set()
-        if prober.watches_traffic:
-            prober.has_traffic = site.faults.ip_in.get(self.name, 0) < 1
-        probes = prober.due(site.now_s)
-        for probe in site.ip_random.sample(probes, len(probes)):
-            receiver = site.ping(self.name, self.source)
-            if receiver == self.name:
-                self.ip_replies.add(probe.number)
-            elif receiver in self.messages:
-                self.relayed.add(probe.number)
+        prober.judge(self.ip_replies, news, site.now_s)
+        self.ip_replies = {probe.number for probe in prober.due(site.now_s) if site.ping(self.name, probe.source)}
 
     def _sample_loss(self):
         site, name, now_s = self.site, self.name, self.site.now_s

@@ -26,6 +26,7 @@ from tests.core.gateways.control_room import (
 from tests.core.gateways.simulated_agent import Agent
 
 from ovenbird.controller.gateways import planned_move
+from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.facts import CONNECTED, BfdReport, DaemonReport, HostFacts, SouthboundReport
 from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
@@ -67,6 +68,10 @@ class Faults:
     """The loss of IP packets only, as behind a filter or with BGP. No probe but the IP probes notices it."""
     icmp_per_s: float = math.inf
     """The rate at which the target of the IP probes replies."""
+    blocked_routers: tuple = ()
+    """Those whose address the upstream blocks."""
+    is_idle: bool = False
+    """Whether no packets arrive but the replies to probes."""
     under_load: float = 0
     """The loss of whichever uplink carries a router."""
     no_carrier: tuple = ()
@@ -78,6 +83,8 @@ class Faults:
     no_agent: tuple = ()
     no_ovn_controller: tuple = ()
     no_centrals: bool = False
+    no_reports: bool = False
+    """Whether the controller runs, but hears no host."""
     not_joined: tuple = ()
     """The hosts that have not joined again after the central hosts were restored."""
     majority_age_s: float = 0
@@ -111,13 +118,18 @@ class Session:
     state: str = "down"
     send_s: float = 0
     expires_s: float = 0
+    flaps: int = 0
+
+    def enter(self, state):
+        self.flaps += (self.state == "up") != (state == "up")
+        self.state = state
 
     def receive(self, remote, now_s):
         if self.state == "init" and remote != "down":
-            self.state = "up"
+            self.enter("up")
         else:
             changes = {("down", "down"): "init", ("down", "init"): "up", ("up", "down"): "down"}
-            self.state = changes.get((self.state, remote), self.state)
+            self.enter(changes.get((self.state, remote), self.state))
         self.expires_s = now_s + (0.61 if self.state == remote == "up" else 3)
         if self.state == "up":
             self.send_s = min(self.send_s, now_s + 0.19)
@@ -219,7 +231,7 @@ class Sample:
 
 
 class Site:
-    def __init__(self, seed, *, gateways=2, hops=1, routers=None):
+    def __init__(self, seed, *, gateways=2, hops=1, routers=None, move_on_loss=True):
         self.random = random.Random(seed)
         self.ip_random = random.Random(seed)
         self.numbers = itertools.count(1)
@@ -235,7 +247,7 @@ class Site:
         self.booting = set(self.gateways)
 
         # The databases.
-        self.cluster = cluster_of(self.gateways, computes)
+        self.cluster = replace(cluster_of(self.gateways, computes), gateways=GatewaySettings(move_on_loss=move_on_loss))
         declared = [name for name, router in self.routers.items() if router.kind != FOREIGN]
         self.inventory = Inventory(
             [PUBLIC, *(declared_router(name, failback=self.routers[name].kind) for name in declared)]
@@ -341,20 +353,17 @@ class Site:
         return True
 
     def ping(self, sender, router):
-        """Send an IP probe from a router's address. Return the gateway at which the reply arrives, if any."""
+        """Send an IP probe from a router's address, and return whether its reply arrives."""
         faults = self.faults
-        receivers = sorted(self._experience[1][router]) if self._experience else ()
-        if not (receivers and self.reaches(sender, NEXT_HOP)):
-            return None
+        if router in faults.blocked_routers or not self.reaches(sender, NEXT_HOP):
+            return False
         if self.ip_random.random() >= math.sqrt(self.uplink(sender)) * (1 - faults.ip_out.get(sender, 0)):
-            return None
+            return False
         if faults.icmp_per_s < math.inf:
             if self._icmp_tokens < 1 or not faults.icmp_per_s:
-                return None
+                return False
             self._icmp_tokens -= 1
-        receiver = self.ip_random.choice(receivers)
-        chance = math.sqrt(self.uplink(receiver)) * (1 - faults.ip_in.get(receiver, 0))
-        return receiver if self.reaches(receiver, NEXT_HOP) and self.ip_random.random() < chance else None
+        return self.ip_random.random() < math.sqrt(self.uplink(sender)) * (1 - faults.ip_in.get(sender, 0))
 
     # The hosts.
 
@@ -362,7 +371,8 @@ class Site:
         return any(host in router.workloads for router in self.routers.values())
 
     def reaches_centrals(self, host):
-        return not (self.faults.no_centrals or host in self.faults.off or host in self.faults.not_joined)
+        is_cut = self.faults.no_centrals or self.faults.no_reports
+        return not (is_cut or host in self.faults.off or host in self.faults.not_joined)
 
     def has_sb(self, host):
         """Whether a host's ovn-controller runs, and is connected to SB or to a copy."""
@@ -456,7 +466,7 @@ class Site:
             return STEP_S
         if any(agent.is_busy for agent in self.agents.values()):
             return STEP_S
-        if self.faults.ip_out or self.faults.ip_in or self.faults.icmp_per_s < math.inf:
+        if self.faults.ip_out or self.faults.ip_in or self.faults.icmp_per_s < math.inf or self.faults.blocked_routers:
             return min(0.2, quiet_s)
         return min(IDLE_S, quiet_s)
 
@@ -507,7 +517,7 @@ class Site:
         for host, chassis in self.chassis.items():
             for peer, session in chassis.sessions.items():
                 if now_s >= session.expires_s and session.state != "down":
-                    session.state = "down"
+                    session.enter("down")
                     self.note_change()
                 if now_s < session.send_s:
                     continue
@@ -573,7 +583,10 @@ class Site:
                     self._changed_s = self.now_s
 
     def _facts_of(self, host):
-        bfd = tuple(BfdReport(chassis=peer, state=end.state) for peer, end in self.chassis[host].sessions.items())
+        bfd = tuple(
+            BfdReport(chassis=peer, state=end.state, flaps=end.flaps)
+            for peer, end in self.chassis[host].sessions.items()
+        )
         # Tunnel probes also cover the hosts with which there is no BFD session.
         unreached = (peer for peer in self.chassis if not self.wire(host, peer) * self.wire(peer, host))
         tunnels = TunnelsReport(answers=True, faults=tuple(TunnelFault(peer=peer) for peer in unreached))

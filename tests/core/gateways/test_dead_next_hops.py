@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, SAMPLE, VM2
 
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.objects.kinds import Declared, Route, RouterGateways
-from ovenbird.plan.gateways.dead_next_hops import evaluate, installed, shared_hops, workload_hops, workload_state
+from ovenbird.plan.gateways.dead_next_hops import (
+    alternatives,
+    evaluate,
+    installed,
+    shared_hops,
+    workload_hops,
+    workload_state,
+)
 from ovenbird.plan.gateways.health import Requirements, State
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.next_hops import hops_to_probe, shared_vias
@@ -42,23 +50,36 @@ def inventory(mode: str = "active-standby") -> Inventory:
 def test_dead_next_hop_is_withdrawn_immediately_and_restored_after_a_growing_hold_down():
     found, now_s, waits = {}, 0.0, []
     for _ in range(3):
-        found = evaluate({HOP: BAD}, found, now_s, HOLD_DOWN)
+        found = evaluate({HOP: BAD}, found, now_s, HOLD_DOWN, {})
         assert found[HOP].is_withdrawn
         began_s = now_s = now_s + 1
         while found[HOP].is_withdrawn:
-            found = evaluate({HOP: OK}, found, now_s, HOLD_DOWN)
+            found = evaluate({HOP: OK}, found, now_s, HOLD_DOWN, {})
             now_s += 1
         waits.append(now_s - began_s - 1)
     assert waits == [10, 20, 40]
 
 
 def test_unknown_state_neither_withdraws_nor_restores():
-    assert evaluate({HOP: UNKNOWN}, {}, 0, HOLD_DOWN) == {}
-    found = evaluate({HOP: BAD}, {}, 0, HOLD_DOWN)
+    assert evaluate({HOP: UNKNOWN}, {}, 0, HOLD_DOWN, {}) == {}
+    found = evaluate({HOP: BAD}, {}, 0, HOLD_DOWN, {})
     for now_s in (1, 100, 1000):
-        found = evaluate({HOP: UNKNOWN}, found, now_s, HOLD_DOWN)
+        found = evaluate({HOP: UNKNOWN}, found, now_s, HOLD_DOWN, {})
         assert found[HOP].is_withdrawn
-    assert evaluate({}, found, 1001, HOLD_DOWN) == {}, "it is no longer declared"
+    assert evaluate({}, found, 1001, HOLD_DOWN, {}) == {}, "it is no longer declared"
+
+
+@pytest.mark.parametrize("late_s", [0, 2, 9, 30])
+def test_next_hops_that_return_one_after_the_other_lose_no_route_that_works(late_s):
+    other, ecmp, found = ("r1", "172.16.0.51"), alternatives(inventory()), {}
+    routes = [(route.to, route.via) for route in ROUTES[:2]]
+    for now_s in range(60):
+        states = {HOP: OK if now_s >= 5 else BAD, other: OK if now_s >= 5 + late_s else BAD}
+        was_installed = installed(routes, frozenset(via for (_, via), hop in found.items() if hop.is_withdrawn))
+        found = evaluate(states, found, now_s, HOLD_DOWN, ecmp)
+        now = installed(routes, frozenset(via for (_, via), hop in found.items() if hop.is_withdrawn))
+        assert [via for _, via in set(was_installed) - set(now) if states["r1", via] is OK] == []
+    assert now == tuple(routes)
 
 
 def test_route_is_withdrawn_only_while_its_prefix_has_another():
@@ -153,7 +174,7 @@ def test_workload_state_comes_from_its_host_and_is_bad_if_the_host_is_dead() -> 
 def test_hop_without_a_workload_is_withdrawn_until_it_first_responds() -> None:
     hops, withdrawn = {}, []
     for now_s, state in enumerate((None, UNKNOWN, BAD, OK, BAD, None, OK)):
-        hops = evaluate({HOP: state}, hops, now_s, HOLD_DOWN)
+        hops = evaluate({HOP: state}, hops, now_s, HOLD_DOWN, {})
         withdrawn.append(HOP in hops and hops[HOP].is_withdrawn)
     assert withdrawn == [True, True, True, False, True, True, True], "only a failure has a hold-down"
 

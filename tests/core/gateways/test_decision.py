@@ -64,6 +64,7 @@ def test_router_fails_back_a_minute_after_the_fault_has_ended(kind, check):
 
 def test_router_fails_back_a_minute_after_the_loss_has_ended():
     room = room_with("declared")
+    room.move_on_loss()
     room.facts |= {"g1": losing(5), "g2": losing(0)}
     room.run(100)
     assert room.active("r") == "g2"
@@ -143,12 +144,13 @@ def test_drained_gateway_is_the_last_resort_of_a_gateway_router():
     room.drained = {"g1"}
     room.run(5)
     room.off = {"g2"}
-    room.run(1)
+    room.run_past_doubt()
     assert room.promotions[-1] == ("r", "g1", Cause.FAILOVER)
 
 
 def test_drained_gateway_stays_empty_while_the_other_one_still_forwards():
     room = room_with("declared")
+    room.move_on_loss()
     room.drained = {"g1"}
     room.run(5)
     room.failing["g2"] = {OVN_CONTROLLER}
@@ -162,6 +164,7 @@ def test_drained_gateway_stays_empty_while_the_other_one_still_forwards():
 
 def test_heavy_loss_moves_a_router_to_a_drained_gateway_until_the_loss_has_ended():
     room = room_with("declared")
+    room.move_on_loss()
     room.drained = {"g1"}
     room.facts |= {"g1": losing(0), "g2": losing(0)}
     room.run(5)
@@ -209,10 +212,21 @@ def test_router_never_moves_to_a_broken_gateway_while_the_agent_of_its_own_is_do
 
 
 @both_kinds
+@pytest.mark.parametrize("reporting", [("n1",), ("g1", "g2", "n1")])
+def test_claim_that_is_ahead_of_the_reports_after_a_shared_outage_is_not_followed(kind, reporting, monkeypatch):
+    room = room_with(kind)
+    for host in reporting:
+        room.facts[host] = {"bfd": tuple(BfdReport(chassis=peer, state="down") for peer in room.facts if peer != host)}
+    monkeypatch.setattr(room, "active", lambda _port: "g2")
+    room.run(2)
+    assert (room.order("r"), room.promotions) == (("g1", "g2"), [])
+
+
+@both_kinds
 def test_failover_is_followed_so_that_the_old_gateway_does_not_preempt(kind):
     room = room_with(kind)
     room.off = {"g1"}
-    room.run(1)
+    room.run_past_doubt()
     assert (room.order("r"), room.promotions, room.moves) == (("g2", "g1"), [("r", "g2", Cause.FAILOVER)], [])
     room.off = set()
     assert room.seconds_until_on("r", "g1") == 61
@@ -418,7 +432,7 @@ def test_drained_survivor_comes_first_so_that_the_dead_gateway_does_not_preempt(
     room = room_with("declared")
     room.drained = {"g2"}
     room.off = {"g1"}
-    room.run(1)
+    room.run_past_doubt()
     assert room.order("r") == ("g2", "g1")
 
 

@@ -135,7 +135,7 @@ def test_router_leaves_a_gateway_that_is_cut_off_from_its_workloads():
     assert (room.active("r"), room.state.recheck_s) == ("g1", 0.2)
     room.run(1)
     assert room.promotions == [("r", "g2", Cause.UNFIT)]
-    assert room.state.ranking.faults == {"r": {"g1": Fault.HEAVY_LOSS}}
+    assert room.state.ranking.faults == {"r": {"g1": Fault.NO_TRAFFIC}}
     assert room.state.recheck_s > 1
 
 
@@ -150,6 +150,7 @@ def test_dead_next_hop_is_looked_at_again_before_the_next_report():
 
 def test_new_controller_does_not_fail_back_to_a_lossy_gateway():
     room = room_with("declared", failback="preempt")
+    room.move_on_loss()
     room.facts |= {"g1": losing(5), "g2": losing(0)}
     room.run(10)
     room.change_controller()
@@ -160,6 +161,7 @@ def test_new_controller_does_not_fail_back_to_a_lossy_gateway():
 @pytest.mark.parametrize(("percent", "order"), [(9, ("g2", "g1")), (10, ("g2",)), (90, ("g2", "g1"))])
 def test_avoided_gateway_leaves_the_group_if_bfd_with_it_would_flap(percent, order):
     room = room_with("declared")
+    room.move_on_loss()
     loss = LossReport(tunnels=Loss(), hosts={"g1": Loss(percent, 5, 95)})
     room.facts |= {"g1": losing(20), "g2": {"fitness": replace(losing(0)["fitness"], loss=loss)}}
     room.run(10)

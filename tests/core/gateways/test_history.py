@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
+
+import pytest
 
 from ovenbird.controller.gateways.history import FIRST, GatewayHistory
 from ovenbird.controller.store.records import GatewayChangeRecord
 from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateways.partition import PairFault
 
 Recorded = tuple[str, str, str]
 """From, to, cause."""
@@ -21,6 +25,7 @@ class Cluster:
         self.planned: dict[str, Cause] = {}
         self.has_taken_over = True
         self.first = "g1"
+        self.fault: PairFault | None = None
         self.recorded: list[Recorded] = []
         self.leadership = SimpleNamespace(is_leader=True, epoch=1, on_change=lambda _wake: None)
         known = {(change.at_ms, change.router): change for change in changes}
@@ -36,8 +41,8 @@ class Cluster:
     def first_gateway(self, _router: str) -> str:
         return self.first if self.has_taken_over else ""
 
-    def between(self, _one: str, _other: str) -> None:
-        return None
+    def between(self, _one: str, _other: str) -> PairFault | None:
+        return self.fault
 
     def note(self, change: GatewayChangeRecord) -> None:
         self.recorded.append((change.before, change.after, change.cause))
@@ -96,3 +101,14 @@ def test_next_controller_resumes_from_the_stored_history() -> None:
     cluster.store.state.gateway_changes[1000, "r1"] = change("g1", "g2")
     cluster.history.observe()
     assert cluster.recorded == [("g1", "g2", "move")]
+
+
+@pytest.mark.parametrize(("claims", "causes"), [(["g2"], ["unpaired"]), (["g2", "g1"], ["failover", "preempted"])])
+def test_gateway_that_takes_its_router_back_was_not_dead(claims: list[str], causes: list[str], monkeypatch) -> None:
+    monkeypatch.setattr("ovenbird.controller.gateways.history.WRITE_DELAY_S", 0)
+    cluster = Cluster(change("", "g1"))
+    cluster.fault = PairFault.UNPAIRED
+    for cluster.active in ("g1", *claims):
+        cluster.history.observe()
+    written = asyncio.run(cluster.history._with_causes(list(cluster.history._unwritten)))
+    assert [one.cause for one in written] == causes

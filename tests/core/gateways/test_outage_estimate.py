@@ -11,6 +11,7 @@ from ovenbird.controller.gateways.estimates import VswitchdFailures
 from ovenbird.controller.store.records import NodeRecord
 from ovenbird.model.lenient_json import from_json
 from ovenbird.model.reports.facts import ClaimReport, DaemonReport, HostFacts
+from ovenbird.plan.gateways.health import IP_PROBES
 from ovenbird.plan.status.outage_estimate import (
     NO_ESTIMATE,
     Estimate,
@@ -64,6 +65,17 @@ def test_outage_from_a_failed_check_includes_the_time_before_it_was_reported(
 ) -> None:
     found = seen("unfit", ANSWERED, bad=(what, 240))
     assert (found.detected_ms, found.outage_ms) == (noticed_ms, outage_ms)
+
+
+@pytest.mark.parametrize("cause", ["trial", "unfit"])
+def test_move_after_ip_probes_have_failed_includes_their_silence(cause: str) -> None:
+    assert seen(cause, ANSWERED, released_ms=AT_MS + 100, bad=(IP_PROBES, 240)).outage_ms == 3248
+
+
+def test_move_for_loss_claims_no_outage_of_zero() -> None:
+    found = seen("unfit", ANSWERED, released_ms=AT_MS + 100)
+    assert found.outage_ms is None
+    assert "g1 had been losing packets" in found.evidence
 
 
 def test_hung_controller_causes_no_outage_apart_from_the_move() -> None:

@@ -64,7 +64,7 @@ def uplink_loses(percent, what):
         ),
         (
             claiming(gateway(), ClaimState.SILENT),
-            PathLoss(loss=Loss(100, 100, 100), why=f"its upstream network has not learned {MAC}"),
+            PathLoss(loss=Loss(100, 100, 100), is_total=True, why=f"its upstream network has not learned {MAC}"),
         ),
         (
             replace(gateway(), vlans={"ext:7": False, "ext:8": False}),
@@ -177,10 +177,11 @@ AT_BOTH_ENDS = AT_GATEWAY | {"n1": HostFacts(bfd=sessions(g1=False, g2=True))}
 N1_OFF = AT_GATEWAY | {"g2": HostFacts(bfd=sessions(g1=True, n1=False))}
 
 
-def probing(fault, *, answers=True):
-    return WHOLE | {
-        "g1": replace(WHOLE["g1"], tunnels=TunnelsReport(faults=(fault,))),
-        "n1": replace(WHOLE["n1"], tunnels=TunnelsReport(answers=answers)),
+def probing(fault, *, answers=True, has_session=False):
+    reports = WHOLE if has_session else WHOLE | {"g1": HostFacts(bfd=sessions(g2=True)), "n1": HostFacts()}
+    return reports | {
+        "g1": replace(reports["g1"], tunnels=TunnelsReport(faults=(fault,))),
+        "n1": replace(reports["n1"], tunnels=TunnelsReport(answers=answers)),
     }
 
 
@@ -192,7 +193,10 @@ def probing(fault, *, answers=True):
         pytest.param(WHOLE, AT_GATEWAY, 5, id="the host has not reported it"),
         pytest.param(WHOLE, {name: AT_GATEWAY[name] for name in ("g1", "g2")}, 5, id="the host has no report"),
         pytest.param(N1_OFF, AT_BOTH_ENDS, 5, id="the host boots"),
-        pytest.param(WHOLE, probing(TunnelFault(peer="n1")), 5, id="only BFD passes"),
+        pytest.param(WHOLE, probing(TunnelFault(peer="n1")), 5, id="no session, and no probe passes"),
+        pytest.param(
+            WHOLE, probing(TunnelFault(peer="n1"), has_session=True), None, id="a full link, on which BFD is up"
+        ),
         pytest.param(WHOLE, probing(TunnelFault(peer="n1", path_mtu=1400)), None, id="small packets pass"),
         pytest.param(WHOLE, probing(TunnelFault(peer="n1"), answers=False), None, id="the host answers no probes"),
         pytest.param(WHOLE, N1_OFF, None, id="no gateway reaches the host"),

@@ -118,11 +118,11 @@ def test_chassis_are_asked_to_confirm_once_a_second_while_a_needed_gateway_may_b
 def test_withdrawn_route_needs_an_uninterrupted_hold_down_and_is_forgotten_after_a_quarter_of_an_hour():
     hop, statuses, withdrawn = ("r", "192.0.2.7"), {}, []
     for now_s, state in ((1000, "bad"), (1001, "ok"), (1008, "unknown"), (1009, "ok"), (1016, "ok"), (1017, "ok")):
-        statuses = dead_next_hops.evaluate({hop: State(state)}, statuses, now_s, HOLD_DOWN)
+        statuses = dead_next_hops.evaluate({hop: State(state)}, statuses, now_s, HOLD_DOWN, {})
         withdrawn.append(statuses[hop].is_withdrawn)
     assert withdrawn == [True] * 5 + [False]
-    assert dead_next_hops.evaluate({hop: State.OK}, statuses, 1899, HOLD_DOWN) == statuses
-    assert dead_next_hops.evaluate({hop: State.OK}, statuses, 1900, HOLD_DOWN) == {}
+    assert dead_next_hops.evaluate({hop: State.OK}, statuses, 1899, HOLD_DOWN, {}) == statuses
+    assert dead_next_hops.evaluate({hop: State.OK}, statuses, 1900, HOLD_DOWN, {}) == {}
 
 
 def test_several_dead_next_hops_of_one_router_are_withdrawn_by_the_reports_of_its_active_gateway():

@@ -6,38 +6,40 @@ import pytest
 from tests.core.status.test_health import healthy
 
 from ovenbird.model.reports.facts import GatewayHealthReport, HostFacts
-from ovenbird.model.reports.ip_paths import IpPath
-from ovenbird.model.reports.loss import Loss
+from ovenbird.model.reports.ip_paths import IpPath, describe_failure
 from ovenbird.plan.status.assessment import evaluate_health
-from ovenbird.plan.status.observation import Report
+from ovenbird.plan.status.observation import GatewayHealthView, Report
 
 PATH = "next hop of public"
 WORKING = IpPath(target="192.0.2.254", is_active=True, is_answered=True, has_answered=True)
-STOPPED = replace(WORKING, is_answered=False, is_silent=True)
+IGNORED = replace(WORKING, is_answered=False, is_silent=True)
+STOPPED = replace(IGNORED, is_blocked=True)
 NEVER = replace(STOPPED, has_answered=False)
-LIMITED = replace(WORKING, is_answered=False, loss=Loss(60, 50, 70))
+AVOIDED = (GatewayHealthView(name="g1", physnet="ext", bad=(), unfit=describe_failure(STOPPED)),)
 
 
-def findings(**paths_by_gateway):
+def findings(fitness_views, **paths_by_gateway):
     reports = {}
     for gateway, paths in paths_by_gateway.items():
         fitness = GatewayHealthReport(physnets={"ext": {}}, ip_paths=paths)
         reports[gateway] = Report(facts=HostFacts(fitness=fitness), host_now_s=0)
-    health = evaluate_health(healthy(reports=reports))
+    health = evaluate_health(healthy(reports=reports, fitness=fitness_views))
     return [(finding.rule, finding.subject) for finding in (*health.reasons, *health.warnings)]
 
 
 @pytest.mark.parametrize(
-    ("first", "second", "expected"),
+    ("first", "second", "avoided", "expected"),
     [
-        (WORKING, IpPath(), []),
-        (STOPPED, WORKING, [("gateway.no_forwarding", "g1")]),
-        (replace(STOPPED, is_active=False), WORKING, [("gateway.no_forwarding", "g1")]),
-        (LIMITED, WORKING, [("gateway.no_forwarding", "g1")]),
-        (STOPPED, STOPPED, [("network.no_reply", "public")]),
-        (NEVER, IpPath(), [("network.not_verified", "public")]),
-        (LIMITED, LIMITED, [("network.not_verified", "public")]),
+        (WORKING, IpPath(), (), []),
+        (STOPPED, WORKING, AVOIDED, [("gateway.no_forwarding", "g1")]),
+        (replace(STOPPED, is_active=False), WORKING, AVOIDED, [("gateway.no_forwarding", "g1")]),
+        (replace(STOPPED, is_active=False), WORKING, (), []),
+        (STOPPED, WORKING, (), [("network.no_reply", "public")]),
+        (STOPPED, STOPPED, (), [("network.no_reply", "public")]),
+        (NEVER, IpPath(), (), [("network.not_verified", "public")]),
+        (IGNORED, IGNORED, (), [("network.not_verified", "public")]),
+        (IGNORED, WORKING, (), [("network.not_verified", "public")]),
     ],
 )
-def test_each_cause_is_one_finding(first, second, expected):
-    assert findings(g1={PATH: first}, g2={PATH: second}) == expected
+def test_each_cause_is_one_finding(first, second, avoided, expected):
+    assert findings(avoided, g1={PATH: first}, g2={PATH: second}) == expected

@@ -10,6 +10,7 @@ from tests.lab.cluster.site import GATEWAYS, OUTSIDE, OUTSIDE_VLAN, ping, second
 from tests.lab.labs import IN_GUEST
 from tests.waiting import eventually_sync
 
+from ovenbird_lab.drill.run.cluster_settings import moving_on_loss
 from ovenbird_lab.drill.run.fault import make_fault
 
 pytestmark = pytest.mark.lab
@@ -42,24 +43,7 @@ def gateway(site, name):
     return next(one for one in site.api.get("/v1/gateways")["gateways"] if one["name"] == name)
 
 
-@pytest.mark.parametrize(
-    ("kind", "parameters", "named"),
-    [
-        pytest.param(
-            "partition", {"peers": ["n1"], "direction": "out"}, "to n1 are down", id="cut", marks=pytest.mark.ci
-        ),
-        pytest.param("flows-lost", {}, "none of OVN's flows", id="flows"),
-        pytest.param("uplink-loss", {}, r"uplink to ext loses \d+ % of", id="uplink"),
-        pytest.param("loss", {}, r"tunnels to .* lose \d+ %", id="underlay"),
-        pytest.param("loss", {"peers": ["n1"], "direction": "in"}, "tunnels to n1 lose", id="one-host"),
-        pytest.param("uplink-loss", {"percent": 100, "over_bytes": 1200}, "of full-size", id="large-out"),
-        pytest.param(
-            "uplink-loss", {"percent": 100, "over_bytes": 1200, "direction": "in"}, "of full-size", id="large-in"
-        ),
-    ],
-)
-def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, parameters, named):
-    site = breakable
+def assert_router_leaves(site, kind, parameters, named):
     active, standby, began_s = site.active("r1"), site.standby("r1"), time.time()
     inject(site, kind, active, **parameters)
     eventually_sync(lambda: site.router("r1")["gateways"][0]["chassis"] == standby, within_s=30 * SLOW, every_s=0.5)
@@ -73,8 +57,56 @@ def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, paramet
     # Lost flows can be back before the controller has published its hold-down.
     eventually_sync(is_reported, within_s=2)
     eventually_sync(lambda: lost(site) == 0, within_s=5 * SLOW)
-    if "loss" in kind:
-        print(site.cli("status").out, site.cli("gateway", "list").out)  # noqa: T201
+
+
+@pytest.mark.parametrize(
+    ("kind", "parameters", "named"),
+    [
+        pytest.param(
+            "partition", {"peers": ["n1"], "direction": "out"}, "to n1 are down", id="cut", marks=pytest.mark.ci
+        ),
+        pytest.param("flows-lost", {}, "none of OVN's flows", id="flows"),
+    ],
+)
+def test_router_leaves_a_gateway_that_loses_its_traffic(breakable, kind, parameters, named):
+    assert_router_leaves(breakable, kind, parameters, named)
+
+
+def test_partial_loss_moves_nothing_by_default_and_the_status_names_the_drain(breakable):
+    site, began_s = breakable, time.time()
+    active = site.active("r1")
+    inject(site, "uplink-loss", active)
+    eventually_sync(lambda: f"ovenbird gateway drain {active}" in site.cli("status").out, within_s=40, every_s=1)
+    assert lost(site, 150, 0.1) > 0
+    assert moves(site, began_s) == []
+
+
+@pytest.fixture(scope="class")
+def with_the_setting(whole):
+    with moving_on_loss(whole.lab):
+        whole.settled()
+        yield
+    whole.settled()
+
+
+@pytest.mark.usefixtures("with_the_setting")
+class TestMoveOnLoss:
+    @pytest.mark.parametrize(
+        ("kind", "parameters", "named"),
+        [
+            pytest.param("uplink-loss", {}, r"uplink to ext loses \d+ % of", id="uplink"),
+            pytest.param("loss", {}, r"tunnels to .* lose \d+ %", id="underlay"),
+            pytest.param("loss", {"peers": ["n1"], "direction": "in"}, "tunnels to n1 lose", id="one-host"),
+            pytest.param("uplink-loss", {"percent": 100, "over_bytes": 1200}, "of full-size", id="large-out"),
+            pytest.param(
+                "uplink-loss", {"percent": 100, "over_bytes": 1200, "direction": "in"}, "of full-size", id="large-in"
+            ),
+        ],
+    )
+    def test_router_leaves_a_gateway_that_loses_some_of_its_traffic(self, breakable, kind, parameters, named):
+        site = breakable
+        active = site.active("r1")
+        assert_router_leaves(site, kind, parameters, named)
         shown, settled_s = gateway(site, active), time.time()
         assert max(shown["tunnel_loss_percent"], shown["uplink_loss_percent"]["ext"]) > 1
         rates = re.findall(rf'_loss_ratio{{host="{active}".*}} (\S+)', site.cli("metrics").out)

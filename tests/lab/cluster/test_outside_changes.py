@@ -11,6 +11,8 @@ from tests.lab.cluster.test_failover import PORTS
 from tests.releases import OVN
 from tests.waiting import eventually_sync, stays_true
 
+from ovenbird.model.lenient_json import from_json
+from ovenbird.model.reports.facts import CheckResult, HostFacts, State
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.faults import LinkDown
 from ovenbird_lab.lab.node import restart_agent
@@ -168,6 +170,9 @@ def test_announcement_wins_over_a_former_master_that_still_answers(changing: Sit
     assert ping(vm, OUTSIDE)
     (former,), new = macs_of(site, OUTSIDE), mac_of(site, "m1")
     _outside(site, f"ip -n m1 addr add {OUTSIDE}/32 dev m1")
+    # Its own requests would announce the former master again, as in stock OVN.
+    silence = "table arp former { chain c { type filter hook output priority 0; arp operation request drop; }; }"
+    _outside(site, f"nft '{silence}'")
     try:
         master.run(["arping", "-U", "-c1", "-I", "m1", OUTSIDE])
         eventually_sync(lambda: macs_of(site, OUTSIDE) == {new}, within_s=2)
@@ -183,7 +188,7 @@ def test_announcement_wins_over_a_former_master_that_still_answers(changing: Sit
             )
             stays_true(lambda: macs_of(site, OUTSIDE) == {new}, for_s=3)
     finally:
-        _outside(site, f"ip -n m1 addr del {OUTSIDE}/32 dev m1")
+        _outside(site, f"nft delete table arp former; ip -n m1 addr del {OUTSIDE}/32 dev m1")
     eventually_sync(lambda: macs_of(site, OUTSIDE) == {former}, within_s=2)
 
 
@@ -196,7 +201,12 @@ def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Sit
     def hops() -> set[str]:
         return {row["nexthop"] for row in site.nb("Logical_Router_Static_Route", "nexthop", where=[f"ip_prefix={FAR}"])}
 
+    def has_answered_probes() -> bool:
+        checks = from_json(HostFacts, site.facts(site.active("r1"))).fitness.physnets["ext"]
+        return checks.get(f"route via {MACHINES['m1']} in public", CheckResult()).state is State.OK
+
     eventually_sync(all_answer, within_s=20)
+    eventually_sync(has_answered_probes, within_s=20)
     assert hops() == set(MACHINES.values())
     _outside(site, "ip -n m1 link set m1 down")
     eventually_sync(all_answer, within_s=2 * SOON_S)

@@ -8,8 +8,10 @@ import time
 import pytest
 from tests.lab.cluster.site import GATEWAYS, Site
 from tests.lab.cluster.test_failover import STREAMS, flows, outages_ms, traffic
+from tests.releases import OVN
 from tests.waiting import eventually_sync
 
+from ovenbird.plan.capabilities import Internals
 from ovenbird.process.daemons.supervisor import DAEMON_RETURNED
 from ovenbird_lab.lab.faults import Kill, Partition
 
@@ -39,7 +41,8 @@ def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site)
     if site.facts(active)["datapath"] == "netdev":
         node = site.lab.node(active)
         assert "min v4 frag size: 400" in node.run(["ovs-appctl", "dpctl/ipf-get-status"]).stdout
-        eventually_sync(lambda: " MARK " in node.run(["ovs-appctl", "ovs/route/show"]).stdout, within_s=10)
+        is_needed, show = Internals(OVN).needs_marked_routes, ["ovs-appctl", "ovs/route/show"]
+        eventually_sync(lambda: (" MARK " in node.run(show).stdout) == is_needed, within_s=10)
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
     assert all(outage < limit_ms for outage in outages.values()), outages
 

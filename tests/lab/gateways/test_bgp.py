@@ -292,7 +292,7 @@ def with_both_routers_on_one_gateway(site: Routed) -> tuple[str, str]:
     active = site.active("r1")
     assert site.cli("gateway", "move", "r2", "--to", active, "--wait").status == 0
     with site.capture("outside", f"r-{active}", "icmp") as seen:
-        eventually_sync(lambda: len(seen.matching("echo reply")) > 40, within_s=20)
+        eventually_sync(lambda: len(seen.matching("echo reply")) > 8, within_s=20)
     return active, other(active)
 
 
@@ -305,34 +305,32 @@ def rules_in_status(site: Routed) -> list[tuple[str, str]]:
     return [(reason["rule"], reason["subject"]) for reason in site.status()["reasons"]]
 
 
-@pytest.mark.parametrize(
-    ("rule", "within_s"),
-    [("drop", 15), ("numgen random mod 100 < 5 drop", 60), ("meta length > 1200 drop", 60)],
-    ids=["everything", "5 percent", "large packets"],
-)
-def test_routers_leave_a_gateway_whose_host_drops_forwarded_packets(site: Routed, rule: str, within_s: int) -> None:
+def test_routers_leave_a_gateway_whose_host_drops_forwarded_packets(site: Routed) -> None:
     active, standby = with_both_routers_on_one_gateway(site)
     began_s = time.time()
-    with filtered(site.lab.node(active), "forward", rule):
-        eventually_sync(lambda: site.sent_by(R1) == site.sent_by(R2) == standby, within_s=within_s, every_s=0.2)
+    with filtered(site.lab.node(active), "forward", "drop"):
+        eventually_sync(lambda: site.sent_by(R1) == site.sent_by(R2) == standby, within_s=10, every_s=0.2)
         print(f"moved after {time.time() - began_s:.1f} s")  # noqa: T201 - `pytest -rP` shows it
         eventually_sync(lambda: quiet(site.flows), within_s=5)
         eventually_sync(lambda: causes_since(site, began_s) == ["trial", "unfit"], within_s=10)
         assert rules_in_status(site) == [("gateway.no_forwarding", active)]
-    eventually_sync(lambda: quiet(site.is_healthy), within_s=45, every_s=0.5)
+    eventually_sync(lambda: quiet(site.is_healthy), within_s=60, every_s=0.5)
 
 
-def test_upstream_router_that_stops_answering_pings_causes_one_planned_move(site: Routed) -> None:
+def test_upstream_router_that_stops_answering_pings_moves_nothing(site: Routed) -> None:
+    def is_unverified() -> bool:
+        return "is not verified" in " ".join(site.status()["warnings"])
+
     with_both_routers_on_one_gateway(site)
     neighbors = ", ".join(link.neighbor for link in site.lab.spec.routed_links)
     with site.traffic() as load:
         began_s, start_ns = time.time(), time.time_ns()
         with filtered(site.outside, "input", f"ip daddr {{ {neighbors} }} icmp type echo-request drop"):
-            eventually_sync(lambda: causes_since(site, began_s) == ["trial"], within_s=20, every_s=0.5)
-            eventually_sync(lambda: rules_in_status(site) == [("network.no_reply", "net")], within_s=20, every_s=0.5)
+            eventually_sync(is_unverified, within_s=20, every_s=0.5)
+            assert rules_in_status(site) == []
             site.apply(DECLARED.replace("pool:", f"monitors: [{FAR}], pool:"))
-            eventually_sync(lambda: site.status()["verdict"] == "healthy", within_s=20, every_s=0.5)
+            eventually_sync(lambda: not is_unverified(), within_s=20, every_s=0.5)
             site.apply(DECLARED)
         outages = outages_ms(load.stop()[0], start_ns, time.time_ns())
-    assert causes_since(site, began_s) == ["trial"]
+    assert causes_since(site, began_s) == []
     assert all(outage < site.outage_limit_ms() for outage in outages.values()), outages

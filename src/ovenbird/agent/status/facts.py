@@ -100,6 +100,7 @@ async def gather_facts(
         reads_tunnel_address=True,
         reads_router_failover=True,
         reads_ipsec=True,
+        reads_move_on_loss=True,
         withheld=dict(withheld),
         no_priority=missing_priority({name: one.pid for name, one in daemons.items() if one.pid}) or None,
         packages=PackagesReport(

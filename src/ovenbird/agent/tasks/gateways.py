@@ -103,7 +103,7 @@ def gateway_tasks(
         "southbound-rows": rows.run,
         "announcer": partial(announcer.run, routed),
         "bridge-rules": rules.run,
-        "isolation": partial(watch_isolation, host, chassis, southbound, rows, announcer),
+        "isolation": partial(watch_isolation, host, chassis, southbound, rows, announcer, gateway_health),
         "yielding": partial(watch_uplinks, chassis, gateway_health, rows, announcer),
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
         "stale-megaflows": partial(purge_after_moves, chassis),

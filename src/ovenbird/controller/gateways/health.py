@@ -28,6 +28,8 @@ class GatewayHealth:
         status = ranking.checks.get((gateway, need)) if need is not None else None
         if status is not None and status.cause in status.failing_since_s:
             return status.cause, _elapsed_ms(status.failing_since_s[status.cause])
+        if need is not None and (since_s := ranking.ip_paths.blocked_since_s(gateway, need.next_hops)) is not None:
+            return health.IP_PROBES, _elapsed_ms(since_s)
         cuts = ranking.losses.cuts
         cut_since_s = [cuts.suspects[link][0] for link in cuts.confirmed if link[0] == gateway]
         if cut_since_s and gateway in ranking.losses.avoided(port):

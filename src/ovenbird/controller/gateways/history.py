@@ -51,7 +51,7 @@ _CAUSE_TEXT = {
     Cause.FAILOVER.value: "{before} became unreachable",
     Cause.UNPAIRED.value: "{before} became unreachable",
     Cause.UNFIT.value: "{before} became unhealthy",
-    Cause.TRIAL.value: "the IP probes of {before} failed, so {after} was tried",
+    Cause.TRIAL.value: "IP probes had failed, so {after} was tried",
     Cause.FAILBACK.value: "its preferred gateway {after} is healthy again",
     Cause.DRAIN.value: "{before} was drained",
     Cause.MOVE.value: "requested by an operator",
@@ -185,10 +185,12 @@ class GatewayHistory:
         if self._unwritten[: len(changes)] != changes:
             return []  # another controller is active, or was in the meantime
         transient = self._transient_changes()
-        found = []
+        found, latest = [], {change.router: change.after for change in self._unwritten}
         for change in (change for change in changes if change not in transient):
             fault = self._planner.between(change.before, change.after) if change in unplanned else None
-            found.append(replace(change, cause=fault.value) if fault is not None else change)
+            # A gateway that has taken its router back is not dead, whatever its late reports suggest.
+            is_disproved = fault is PairFault.UNPAIRED and latest[change.router] == change.before
+            found.append(change if fault is None or is_disproved else replace(change, cause=fault.value))
         self._unwritten = [*found, *(change for change in self._unwritten[len(changes) :] if change not in transient)]
         return found
 

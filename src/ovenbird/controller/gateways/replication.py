@@ -70,7 +70,7 @@ class ConnectionCopy:
         report = node.facts.replication if node is not None else None
         if report is None or self._requests[move].key in report.copied:
             return False
-        return self._view.is_working(move.router, move.before)
+        return self._view.has_heartbeat(move.before)
 
     async def _write(self, requests: Collection[CopyRequest]) -> None:
         state, text = self._store.state, format_requests(requests)

@@ -196,10 +196,6 @@ class GatewayView:
         """Return a gateway's readiness at the last observation."""
         return self.state.readiness.statuses.get(name, Readiness(healthy=None, why="not evaluated yet"))
 
-    def is_working(self, port: str, gateway: str) -> bool:
-        """Whether a gateway was healthy at the last observation, and passes the health checks of a gateway port."""
-        return bool(self.readiness(gateway).healthy) and gateway not in self.state.ranking.unhealthy.get(port, ())
-
     def cpu_pressure(self) -> dict[str, CpuPressureReport]:
         """Return the CPU pressure of each host that has a recent heartbeat."""
         return {name: node.facts.strain for name, node in self._store.state.nodes.items() if self.has_heartbeat(name)}

@@ -28,8 +28,10 @@ from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError, older_hosts_error
 from ovenbird.model.manifests.documents import Document, bad_input
+from ovenbird.model.objects.cluster import ClusterSettings
 from ovenbird.model.objects.kinds import Host, Key, Port, Router
 from ovenbird.model.problems import first_few
+from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
 from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
@@ -188,12 +190,18 @@ def _without_router_failover(state: DeclaredState) -> list[str]:
 
 
 def _require_readers(state: DeclaredState, documents: Sequence[Document], joining: Collection[str]) -> None:
-    """Refuse a tunnel address while a host could not read the configuration with it."""
-    if any(each.kind == "Host" and isinstance(each.spec, Host) and each.spec.tunnel_address for each in documents):
+    """Refuse a new field while a host could not read the configuration with it."""
+    specs = [each.spec for each in documents]
+    fields: list[tuple[str, Callable[[HostFacts], bool]]] = []
+    if any(isinstance(spec, Host) and spec.tunnel_address for spec in specs):
+        fields.append(("a tunnel address", lambda facts: facts.reads_tunnel_address))
+    if any(isinstance(spec, ClusterSettings) and spec.gateways.move_on_loss for spec in specs):
+        fields.append(("`gateways.move_on_loss`", lambda facts: facts.reads_move_on_loss))
+    for what, reads in fields:
         names = sorted(state.nodes.keys() & state.inventory.of_kind("Host").keys() - set(joining))
         reports = {name: state.nodes[name].facts for name in names}
-        if older := [name for name, facts in reports.items() if facts.versions and not facts.reads_tunnel_address]:
-            raise older_hosts_error("a tunnel address", first_few(older))
+        if older := [name for name, facts in reports.items() if facts.versions and not reads(facts)]:
+            raise older_hosts_error(what, first_few(older))
 
 
 def _with_attached(

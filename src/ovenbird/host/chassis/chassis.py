@@ -213,7 +213,10 @@ class Chassis:
         found: list[BfdReport] = []
         for remote, interface in bfd_interfaces(replica):
             state = interface["bfd_status"].get("state", NOT_KNOWN) if replica.synced else NOT_KNOWN
-            found.append(BfdReport(chassis=self.host_of(remote), state=state))
+            flaps = interface["bfd_status"].get("flap_count", "")
+            found.append(
+                BfdReport(chassis=self.host_of(remote), state=state, flaps=int(flaps) if flaps.isdecimal() else 0)
+            )
         return tuple(sorted(found, key=lambda one: one.chassis))
 
     def observe_sessions(self) -> None:

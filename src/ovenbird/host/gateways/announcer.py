@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -122,13 +122,15 @@ class Announcer:
     def _serves(self, owner: Owner, ingress: Ingress) -> bool:
         return self._admission.admits(ingress) and owner.may_be_on(self._host.chassis_name)
 
-    async def patch_to_send_from(self, address: Announcement) -> int:
-        """Return the bridge port at which a frame from an address may be injected now, or 0 if it is not served."""
-        if not await self._are_flows_current():
-            return 0
-        decision = self._forwarding.decision
-        is_served = address in decision.answering and address not in decision.rules.suppressed
-        return self._chassis.patch_number(address.localnet) if is_served else 0
+    async def patches_to_send_from(self, addresses: Sequence[Announcement]) -> list[int]:
+        """Return the bridge port at which a frame from each address may be injected now, or 0 if it is not served."""
+        is_current, decision = await self._are_flows_current(), self._forwarding.decision
+        return [
+            self._chassis.patch_number(address.localnet)
+            if is_current and address in decision.answering and address not in decision.rules.suppressed
+            else 0
+            for address in addresses
+        ]
 
     def announce_again(self, addresses: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""

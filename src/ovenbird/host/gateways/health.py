@@ -13,6 +13,7 @@ import secrets
 import time
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
@@ -84,7 +85,10 @@ class GatewayHealthChecks:
         }
         self.token = secrets.randbits(32)
         frames_per_s = chassis.cluster.gateways.arp_frames_per_s
-        self.uplinks = {name: UplinkProbes(name, host.bridge(name), frames_per_s, self.token) for name in host.uplinks}
+        self.uplinks = {
+            name: UplinkProbes(name, host.bridge(name), partial(chassis.bonds.link, name), frames_per_s, self.token)
+            for name in host.uplinks
+        }
         self._woken = asyncio.Event()
         self.peers = Peers(chassis, layout, self._woken.set)
         self.connected: dict[str, bool | None] = {}
@@ -137,9 +141,9 @@ class GatewayHealthChecks:
         elif self._found.pop((physnet, BRIDGE), None) is not None:
             self._chassis.news.set()
 
-    def macs_towards(self, physnet: str, next_hop: str) -> tuple[str, str]:
-        """Return the MAC address of a next hop, and that of the provider bridge. Either is "" while it is unknown."""
-        return self._macs.get(next_hop, ""), self.uplinks[physnet].own_mac
+    def mac_of(self, next_hop: str) -> str:
+        """Return the MAC address of a next hop, or "" while it does not respond."""
+        return self._macs.get(next_hop, "")
 
     def upstreams(self) -> list[Upstream]:
         """Return the current IPv4 upstream routers of the external networks."""

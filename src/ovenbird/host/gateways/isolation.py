@@ -1,19 +1,21 @@
 """Gathers what `plan.gateway_host.isolation` needs: the state of ovn-controller, and what the other gateways do.
 
-Isolated gateways hear each other by multicast frames on their uplinks.
+Isolated gateways hear each other by multicast frames on their uplinks, or by ICMP through their BGP neighbors.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.wire.packet_socket import Link
+from ovenbird.host.wire.routed_beacon import ISOLATED, RoutedBeacons
 from ovenbird.host.wire.vlan_beacon import BeaconSocket
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Host
@@ -37,6 +39,9 @@ class IsolationBeacons:
 
     def __init__(self, host: Host, hosts: Iterable[Host], link: Callable[[str], Link]) -> None:
         self._link = link
+        self.routed = RoutedBeacons(host.bgp, ISOLATED)
+        self.link_addresses: dict[str, Sequence[str]] = {}
+        """Gateway -> the addresses of its routed uplinks, from its last message."""
         self._host = host
         self._names = {_identifier(each): each.name for each in hosts}
         self._sockets: dict[str, BeaconSocket] = {}
@@ -56,22 +61,34 @@ class IsolationBeacons:
             except OSError:  # the health checks report the uplink
                 if (broken := self._sockets.pop(physnet, None)) is not None:
                     broken.close()
+        if self._host.bgp is not None:
+            names = {address: name for name, addresses in self.link_addresses.items() for address in addresses}
+            self.heard_s |= {names[address]: time.monotonic() for address in self.routed.exchange(list(names))}
 
     def close(self) -> None:
         """Stop listening, and forget what was heard."""
         self.heard_s.clear()
+        self.routed.close()
         while self._sockets:
             self._sockets.popitem()[1].close()
 
 
 async def watch_isolation(
-    host: Host, chassis: Chassis, southbound: Southbound, rows: SouthboundRows, announcer: Announcer
+    host: Host,
+    chassis: Chassis,
+    southbound: Southbound,
+    rows: SouthboundRows,
+    announcer: Announcer,
+    health: GatewayHealthChecks,
 ) -> None:
     """Watch until cancelled."""
     await chassis.settled.wait()
     forwarding = chassis.forwarding
     with closing(IsolationBeacons(host, chassis.cluster.hosts, chassis.bonds.link)) as beacons:
         while True:
+            # The gateways exchange their addresses through the tunnels, and need them when those have failed.
+            health.link_addresses = beacons.routed.own_addresses()
+            beacons.link_addresses |= {name: one.link_addresses for name, one in health.peers.messages.items()}
             if forwarding.decision.is_isolated:
                 chassis.observe_sessions()  # no change says that the server of conf.db has gone
             decided, follows_sb = forwarding.decision, None

@@ -176,7 +176,8 @@ class _Uplink:
             self._bindings.setdefault(binding.neighbor, []).append(binding)
         next_hops = self.next_hops
         unprobed = [neighbor for neighbor in self._bindings if next_hops.get(_target(neighbor)) != neighbor.mac]
-        self._checks.set_neighbors(unprobed, time.monotonic())
+        doubted = [neighbor for neighbor in unprobed if next_hops.get(_target(neighbor))]
+        self._checks.set_neighbors(unprobed, time.monotonic(), doubted=doubted)
         self._probes.checks_neighbors = bool(unprobed)
 
     async def probe(self) -> None:
@@ -188,7 +189,7 @@ class _Uplink:
             self._checks.note_replies(senders, now_s)
             if not self._checks.awaits_replies(now_s):
                 self.close()
-        if self._chassis.forwarding.decision.reason:
+        if not self._chassis.forwarding.decision.may_probe:
             return
         if requests := self._checks.due(self._probes.spare_frames_per_s, now_s):
             self._replies = self._replies or AllReplies(self._chassis.bonds.link(self._physnet))
@@ -202,7 +203,7 @@ class _Uplink:
                 frame = request(_target(one.neighbor), _packed(port.source.mac), destination, port.source.address)
                 if not port.is_gateway_port:  # no switch may learn the MAC address that all hosts have
                     await bridge.send([(LOCAL, frame[:6] + uplink_mac + frame[12:])])
-                elif patch := await self._announcer.patch_to_send_from(port.source):
+                elif patch := (await self._announcer.patches_to_send_from([port.source]))[0]:
                     await bridge.send([(patch, frame)])
 
     async def correct(self, client: Client) -> None:

@@ -20,7 +20,7 @@ from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.host.wire.openflow import change_flows
-from ovenbird.host.wire.routed_beacon import RoutedBeacons
+from ovenbird.host.wire.routed_beacon import ALIVE, RoutedBeacons
 from ovenbird.host.wire.vlan_beacon import ETHERTYPE, PeerSocket
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Host
@@ -100,7 +100,7 @@ class PeerWatch:
         self._announcer = announcer
         self._health = health
         self._sockets: dict[str, ArpSocket | PeerSocket] = {}
-        self._beacons = RoutedBeacons([neighbor.address for neighbor in host.bgp.neighbors] if host.bgp else [])
+        self._beacons = RoutedBeacons(host.bgp, ALIVE)
         self._told = Message()
         """The peer's last message, which is needed after the tunnel has failed."""
         self._vlans: dict[str, int] = {}
@@ -163,8 +163,7 @@ class PeerWatch:
             self._beacons.close()
             return False
         self._told = self._health.peers.messages.get(self._peer.name, self._told)
-        self._health.link_addresses = self._beacons.own_addresses()
-        return self._beacons.exchange(self._told.link_addresses)
+        return bool(self._beacons.exchange(self._told.link_addresses))
 
     def _has_uplinks(self) -> bool:
         return all(self._health.connected.get(physnet) for physnet in self._vlans)

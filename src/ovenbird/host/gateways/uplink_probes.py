@@ -9,20 +9,25 @@ from __future__ import annotations
 import struct
 import time
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice
 
 from ovenbird.host.wire.arp_probe import Target
+from ovenbird.host.wire.ip_probe import TrafficSocket
 from ovenbird.host.wire.next_hops import HEADER_BYTES, NextHops
+from ovenbird.host.wire.packet_socket import Link
 from ovenbird.host.wire.vlan_beacon import PeerSocket
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.reports.loss import UplinkLoss
 from ovenbird.plan.gateway_host.loss import BURST, InboundLoss
 from ovenbird.plan.gateway_host.peers import ROUND_S, Message
-from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober, Subject
+from ovenbird.plan.gateway_host.probed_hop import Subject
+from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, LOSSY_S, Prober
 from ovenbird.plan.gateways.next_hops import Hop
 
+MAX_WATCHED = 4
 _BEACON = struct.Struct("!IHB")
 """The sender's token and round. The last frame of a burst also has the number of the others."""
 
@@ -30,14 +35,17 @@ _BEACON = struct.Struct("!IHB")
 class UplinkProbes:
     """The probes on one provider bridge."""
 
-    def __init__(self, physnet: str, bridge: str, frames_per_s: int, token: int) -> None:
+    def __init__(self, physnet: str, bridge: str, uplink: Callable[[], Link], frames_per_s: int, token: int) -> None:
         self.prober = Prober[Target](frames_per_s)
         self.hops: Mapping[str, Hop] = {}
         self.checks_neighbors = False
         """Whether other machines than the next hops are verified on this uplink."""
         self._physnet = physnet
         self._bridge = bridge
+        self._uplink = uplink
         self._token = token
+        self._traffic: dict[tuple[Target, str], TrafficSocket] = {}
+        """Suspect next hop and its MAC address -> the socket that sees its IP packets."""
         self._next_hops = NextHops(bridge, self.prober)
         self._peer_socket: PeerSocket | None = None
         self._inbound = InboundLoss()
@@ -76,6 +84,7 @@ class UplinkProbes:
     def close(self) -> None:
         """Stop probing."""
         self._next_hops.close()
+        self._watch_only(())
         if self._peer_socket is not None:
             self._peer_socket.close()
             self._peer_socket = None
@@ -90,7 +99,9 @@ class UplinkProbes:
         try:
             if self._peer_socket is None:
                 self._peer_socket = PeerSocket(self._bridge)
+            self._read_traffic()
             self._next_hops.exchange(switch_alive_s)
+            self._watch_suspects()
             self._read_bursts(self._peer_socket, messages)
             if time.monotonic() - self._round_s >= ROUND_S:
                 self._send_bursts(self._peer_socket, messages)
@@ -102,6 +113,30 @@ class UplinkProbes:
             if results[name].state is State.OK and self.prober.is_doubtful(hop):
                 results[name] = replace(results[name], missed_probes=DOUBT_MISSES)
         return results
+
+    def _read_traffic(self) -> None:
+        now_s = time.monotonic()
+        for hop in self.prober.hops.values() if self._traffic else ():
+            if (traffic := self._traffic.get((hop.subject.target, hop.mac))) is not None:
+                with suppress(OSError):  # the check of the uplink reports that
+                    hop.forwarded_s = max([hop.forwarded_s, *(now_s - ago_s for _, _, ago_s in traffic.frames())])
+
+    def _watch_suspects(self) -> None:
+        """Look for IP packets from the next hops that miss probes. On a lossy link, the sockets stay open."""
+        now_s, hops = time.monotonic(), self.prober.hops.values()
+        recent = (hop for hop in hops if hop.state is State.OK and (hop.is_suspect or now_s - hop.lost_s < LOSSY_S))
+        wanted = [(hop.subject.target, hop.mac) for hop in islice(recent, MAX_WATCHED)]
+        self._watch_only(wanted)
+        for target, mac in set(wanted) - self._traffic.keys():
+            sender = bytes.fromhex(mac.replace(":", ""))
+            with suppress(OSError):
+                self._traffic[target, mac] = TrafficSocket(
+                    self._uplink(), vlan=target.vlan, is_ipv6=target.is_ipv6, sender=sender
+                )
+
+    def _watch_only(self, wanted: Collection[tuple[Target, str]]) -> None:
+        for key in self._traffic.keys() - set(wanted):
+            self._traffic.pop(key).close()
 
     def _read_bursts(self, socket: PeerSocket, messages: Mapping[str, Message]) -> None:
         senders = {message.token: peer for peer, message in messages.items()}

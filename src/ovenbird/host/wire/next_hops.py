@@ -7,7 +7,8 @@ from collections.abc import Mapping
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target, request
 from ovenbird.model.reports.facts import CheckResult, State
-from ovenbird.plan.gateway_host.probing import FAILURE_THRESHOLD, Prober, Subject
+from ovenbird.plan.gateway_host.probed_hop import FAILURE_THRESHOLD, Subject
+from ovenbird.plan.gateway_host.probing import Prober
 
 HEADER_BYTES, TAG_BYTES = 14, 4
 

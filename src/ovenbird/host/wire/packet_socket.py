@@ -19,11 +19,19 @@ Instruction = tuple[int, int, int, int]
 WORD, HALF, BYTE, IF, IF_BIT, _RETURN = 0x20, 0x28, 0x30, 0x15, 0x45, 0x06
 ACCEPT, DROP = (_RETURN, 0, 0, 2048), (_RETURN, 0, 0, 0)
 _SO_ATTACH_FILTER = 26
+_AND, _VLAN_TAG, _VLAN_PRESENT = 0x54, 0xFFFFF000 + 44, 0xFFFFF000 + 48
+"""An opcode, and the offsets of two extensions (linux/filter.h)."""
 
 
 def only_if(load: int, at: int, value: int) -> list[Instruction]:
     """Drop the frame unless it has this value at this offset."""
     return [(load, 0, 0, at), (IF, 1, 0, value), DROP]
+
+
+def only_vlan(vlan: int) -> list[Instruction]:
+    """Drop the frame unless the kernel has stripped this VLAN ID from it; 0 stands for an untagged one."""
+    tag = [(WORD, 0, 0, _VLAN_PRESENT), (IF, 2, 0, 0), (WORD, 0, 0, _VLAN_TAG), (_AND, 0, 0, 0xFFF)]
+    return [*tag, (IF, 1, 0, vlan), DROP]
 
 
 def attach_filter(listening: socket.socket, instructions: Sequence[Instruction]) -> None:

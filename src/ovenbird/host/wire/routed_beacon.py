@@ -1,4 +1,4 @@
-"""Beacons between two gateways that share no layer 2 segment: ICMP echo requests through their BGP neighbors."""
+"""Beacons between gateways that share no layer 2 segment: ICMP echo requests through their BGP neighbors."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from itertools import product
 from ovenbird.host.wire.echo import echo_body
 from ovenbird.host.wire.ip_packet import ETHERNET, IPV4, frame
 from ovenbird.host.wire.packet_socket import ACCEPT, HALF, MAX_FRAMES, attach_filter, only_if
+from ovenbird.model.cluster import Bgp
 
-IDENTIFIER = 0xB1FE
+ALIVE, ISOLATED = 0xB1FE, 0xB1FD
+"""The ICMP identifiers, which say what a beacon means."""
 _ECHO_REQUEST = 0x0800
 _ANY_ADDRESS, _ANY_MAC, _BGP_PORT = "0.0.0.0", "00" * 6, 179
 
@@ -19,8 +21,9 @@ _ANY_ADDRESS, _ANY_MAC, _BGP_PORT = "0.0.0.0", "00" * 6, 179
 class RoutedBeacons:
     """One gateway's side. A beacon that cannot be sent is lost like any other."""
 
-    def __init__(self, neighbors: Sequence[str]) -> None:
-        self._neighbors = neighbors
+    def __init__(self, bgp: Bgp | None, identifier: int) -> None:
+        self._neighbors = [neighbor.address for neighbor in bgp.neighbors] if bgp else []
+        self._identifier = identifier
         self._socket: socket.socket | None = None
 
     def own_addresses(self) -> tuple[str, ...]:
@@ -32,13 +35,13 @@ class RoutedBeacons:
                 addresses.add(lookup.getsockname()[0])
         return tuple(sorted(addresses))
 
-    def exchange(self, peer_addresses: Sequence[str]) -> bool:
-        """Send a beacon on each path to the peer, and return whether one of its own has arrived."""
+    def exchange(self, peer_addresses: Sequence[str]) -> set[str]:
+        """Send a beacon on each path to these addresses, and return those from which one has arrived."""
         if self._socket is None:
-            self._socket = _open()
+            self._socket = _open(self._identifier)
         for neighbor, address in product(self._neighbors, peer_addresses):
             with suppress(OSError, ValueError):
-                protocol, body = echo_body(_ANY_ADDRESS, address, IDENTIFIER, 0, b"ovenbird gateway check")
+                protocol, body = echo_body(_ANY_ADDRESS, address, self._identifier, 0, b"ovenbird gateway check")
                 # The kernel fills in the source, and routes by the socket address instead of the header (raw(7)).
                 self._socket.sendto(
                     frame(_ANY_MAC, _ANY_MAC, _ANY_ADDRESS, address, protocol, body)[ETHERNET:], (neighbor, 0)
@@ -48,7 +51,7 @@ class RoutedBeacons:
             for _ in range(MAX_FRAMES):
                 _, (sender, _) = self._socket.recvfrom(1)
                 senders.add(sender)
-        return not senders.isdisjoint(peer_addresses)
+        return senders.intersection(peer_addresses)
 
     def close(self) -> None:
         """Stop receiving."""
@@ -57,8 +60,8 @@ class RoutedBeacons:
             self._socket = None
 
 
-def _open() -> socket.socket:
+def _open(identifier: int) -> socket.socket:
     opened = socket.socket(socket.AF_INET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMP)
     opened.setsockopt(socket.IPPROTO_IP, socket.IP_HDRINCL, 1)
-    attach_filter(opened, [*only_if(HALF, IPV4, _ECHO_REQUEST), *only_if(HALF, IPV4 + 4, IDENTIFIER), ACCEPT])
+    attach_filter(opened, [*only_if(HALF, IPV4, _ECHO_REQUEST), *only_if(HALF, IPV4 + 4, identifier), ACCEPT])
     return opened

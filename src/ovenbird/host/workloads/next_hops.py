@@ -20,7 +20,8 @@ from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateway_host.probing import FAILURE_THRESHOLD, Prober
+from ovenbird.plan.gateway_host.probed_hop import FAILURE_THRESHOLD
+from ovenbird.plan.gateway_host.probing import Prober
 from ovenbird.plan.gateways.next_hops import shared_vias
 from ovenbird.plan.objects.port_settings import PortSettings
 

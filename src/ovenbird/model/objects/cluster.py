@@ -121,6 +121,8 @@ class GatewayFields(Fields):
     """Seconds after which a gateway that has not been healthy gets the lowest priority wherever it is a standby."""
     arp_frames_per_s: int = _bounded("arp_frames_per_s", if_used)
     """ARP and neighbor discovery frames per second that an idle gateway may send on each uplink."""
+    move_on_loss: bool = if_used(False, strict=True)
+    """Whether routers leave a gateway that loses some of their packets. Set it only if no link is ever full."""
 
 
 class NeighborFields(Fields):

@@ -114,6 +114,8 @@ class BfdReport:
     """The remote chassis."""
     state: str = NOT_KNOWN
     """As reported by ovs-vswitchd (ovs-vswitchd.conf.db(5), `bfd_status`)."""
+    flaps: int = 0
+    """How often it has gone up or down."""
 
     @property
     def is_up(self) -> bool | None:
@@ -390,6 +392,8 @@ class HostFacts:
     """False from older agents, which reject a configuration with that field."""
     reads_router_failover: bool = False
     """False from older agents, which cannot read an active-active router that fails over by BFD."""
+    reads_move_on_loss: bool = False
+    """False from older agents, which reject a configuration with that field."""
     reads_ipsec: bool = False
     ipsec: IpsecReport | None = None
     """None unless this chassis uses IPsec."""

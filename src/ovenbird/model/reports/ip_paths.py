@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ovenbird.model.reports.loss import Loss
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IpPath:
@@ -13,34 +11,39 @@ class IpPath:
 
     physnet: str = ""
     target: str = ""
+    source: str = ""
+    """The router's address that got the last reply, or else the first one that is tried."""
+    source_count: int = 0
+    """From how many addresses it probes when replies are missing."""
     is_active: bool = False
-    """Whether the gateway serves a router on this path. Otherwise it probes only to see a failure end."""
+    """Whether the gateway serves a router on this path. Otherwise this is its last result, if that was silent."""
     is_answered: bool = False
-    """Whether most of the latest probes have been answered."""
+    """Whether the latest probes have been answered."""
     is_silent: bool = False
     """Whether none has been answered for about three seconds."""
+    is_blocked: bool = False
+    """Whether it is silent, no other IP packet arrives either, and nothing shows that the target ignores pings."""
     has_answered: bool = False
-    """Whether any has been answered since the agent started."""
-    loss: Loss | None = None
-
-    @property
-    def is_lossy(self) -> bool:
-        """Whether it has a lasting and significant loss."""
-        return self.loss is not None and self.loss.least > 0
-
-    @property
-    def is_failing(self) -> bool:
-        """Whether it is silent or lossy."""
-        return self.is_silent or self.is_lossy
+    """Whether the target has answered since the agent started."""
 
     @property
     def is_working(self) -> bool:
         """Whether it proves that the gateway passes IP traffic in both directions."""
-        return self.is_active and self.is_answered and not self.is_lossy
+        return self.is_active and self.is_answered
+
+    def speaks_against(self, other: IpPath) -> bool:
+        """Return whether this silence is the gateway's own, given the result of another gateway.
+
+        The upstream may block one address, and a target that has never answered this gateway may ignore pings.
+        """
+        has_same_target = self.target == other.target
+        rules_out_address = self.source_count > 1 or self.source == other.source
+        rules_out_target = (
+            (self.has_answered or has_same_target) if self.is_blocked else self.has_answered and has_same_target
+        )
+        return self.is_silent and other.is_working and rules_out_address and rules_out_target
 
 
 def describe_failure(path: IpPath) -> str:
-    """Return a failing path's result for users."""
-    if path.is_silent or path.loss is None:
-        return f"its IP probes to {path.target} get no reply"
-    return f"its IP probes to {path.target} lose {path.loss.percent:.0f} % of packets"
+    """Return a silent path's result for users."""
+    return f"its IP probes to {path.target} get no reply"

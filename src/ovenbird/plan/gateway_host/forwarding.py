@@ -130,8 +130,8 @@ class Decision:
 
     @property
     def may_probe(self) -> bool:
-        """Whether IP probes show the state of the uplinks. A gateway that has yielded needs them to see a repair."""
-        return self.tunnels is Tunnels.RECEIVE_ONLY or not (self.reason or self.is_isolated)
+        """Whether the host may send probes as its routers, and their results show the state of the uplinks."""
+        return not (self.reason or self.is_isolated)
 
 
 def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision]:

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from typing import Any
 
-from ovenbird.model.addresses import PHYSICAL_MTU
 from ovenbird.plan.gateway_host.announcing import Announcement, Owner
 from ovenbird.plan.gateways.health import hop_name
 
@@ -19,9 +18,10 @@ class IpTargets:
     physnet: str
     vlan: int
     cidr: str
-    mtu: int = PHYSICAL_MTU
     addresses: tuple[str, ...]
     """The path works if any of them replies."""
+    are_neighbors: bool = False
+    """Whether they are this gateway's BGP neighbors, which the host can ping from an address of its own."""
 
 
 def ip_targets(
@@ -40,14 +40,19 @@ def ip_targets(
             listed = spec.get("monitors")
             # The `gateway` of a routed network is this host itself, so its reply would prove nothing.
             default = bgp_neighbors.get(physnet, [gateway])
-            addresses = _of_family(listed or (), gateway) or _of_family(default, gateway)
+            monitors = _of_family(listed or (), gateway)
+            addresses, are_neighbors = (
+                monitors or _of_family(default, gateway),
+                physnet in bgp_neighbors and not monitors,
+            )
             is_turned_off = listed is not None and not listed
             if is_turned_off or not addresses:
                 continue
             name = hop_name(network, [gateway], gateway)
             vlan = int(spec.get("vlan") or 0)
-            mtu = int(spec.get("mtu") or PHYSICAL_MTU)
-            paths[name] = IpTargets(physnet=physnet, vlan=vlan, cidr=cidr, mtu=mtu, addresses=addresses)
+            paths[name] = IpTargets(
+                physnet=physnet, vlan=vlan, cidr=cidr, addresses=addresses, are_neighbors=are_neighbors
+            )
     return paths
 
 

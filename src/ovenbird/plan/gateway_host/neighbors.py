@@ -60,9 +60,18 @@ class NeighborChecks:
         self._checks: dict[Neighbor, _Check] = {}
         self._budget = Bucket()
 
-    def set_neighbors(self, neighbors: Collection[Neighbor], now_s: float) -> None:
-        """Set the neighbors to verify. Known ones keep their state."""
-        self._checks = {one: self._checks.get(one) or _Check(now_s + INTERVAL_S) for one in neighbors}
+    def set_neighbors(
+        self, neighbors: Collection[Neighbor], now_s: float, *, doubted: Collection[Neighbor] = ()
+    ) -> None:
+        """Set the neighbors to verify. Known ones keep their state.
+
+        A new one that is `doubted` waits only until an announcement has reached all routers. A reply from the former
+        MAC address would undo that announcement.
+        """
+        self._checks = {
+            one: self._checks.get(one) or _Check(now_s + (REPLY_S if one in doubted else INTERVAL_S))
+            for one in neighbors
+        }
 
     def note_replies(self, replies: Collection[Neighbor], now_s: float) -> None:
         """Take the senders of the replies that have arrived."""

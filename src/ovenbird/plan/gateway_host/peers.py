@@ -9,7 +9,6 @@ from ovenbird.plan.gateway_host.yielding import Offer
 
 ROUND_S = 0.5
 VALID_S = 2.0
-MAX_RELAYED = 48
 POLICED_RATE = 0.15
 """If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
 
@@ -36,16 +35,12 @@ class Experience:
 class IpNews:
     """What a gateway tells the others about its IP probes on one physical network."""
 
-    relayed: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
-    """Another gateway's token -> the numbers of its latest probes whose replies have arrived here."""
-    lossy: tuple[str, ...] = field(default_factory=tuple)
     recovered: tuple[str, ...] = field(default_factory=tuple)
     """The paths whose failure has just ended."""
     working: tuple[str, ...] = field(default_factory=tuple)
     """Some of the paths on which it serves a router and gets replies."""
     is_blocked: bool = False
     """Whether it passes no IP packets, or passed none when it last served a router."""
-    has_full_size_reply: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +52,7 @@ class Message:
     macs: Mapping[str, str] = field(default_factory=dict)
     """Physical network -> where it receives such frames."""
     link_addresses: tuple[str, ...] = field(default_factory=tuple)
-    """Its own addresses on the links to its BGP neighbors, if it is one of two gateways."""
+    """Its own addresses on the links to its BGP neighbors."""
     probes: Mapping[str, Experience] = field(default_factory=dict)
     ip_paths: Mapping[str, IpNews] = field(default_factory=dict)
     lossy_hosts: tuple[str, ...] = field(default_factory=tuple)

@@ -12,21 +12,16 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Generic, TypeVar
-from zlib import crc32
+from typing import Generic
 
 from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.gateway_host.budget import Bucket, shares
 from ovenbird.plan.gateway_host.loss import LossWindow
 from ovenbird.plan.gateway_host.peers import POLICED_RATE, Experience
+from ovenbird.plan.gateway_host.probed_hop import FAILURE_THRESHOLD, Address, NextHop, Probe, Subject
 
-Address = TypeVar("Address")
-
-FAILURE_THRESHOLD = 5
-"""The fewest consecutive misses after which a next hop is down."""
 SUCCESS_THRESHOLD = 3
 """The consecutive replies after which it is up again."""
 FAST_INTERVAL_S = 0.05
@@ -38,6 +33,8 @@ CHANCE = 1e-6
 SHARED_MISSES, LOSSY_MISSES = 25, 60
 """The most misses that are ever needed: if no gateway gets replies, and if all lose some."""
 DOUBT_MISSES = 3
+FORWARDED_S = 1.0
+"""For this long after its last IP packet, a next hop counts as forwarding."""
 FULL_SIZE_EVERY = 5
 WITNESSES = 2
 """If this many other next hops fall silent with the sentinel, all count as down."""
@@ -53,81 +50,6 @@ PEAK = 1.3
 """With retries, the probes of any second stay below this multiple of the budget."""
 RESERVED_PROBES = 3
 """This much of the peak is kept for the sentinel and its witnesses."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Subject(Generic[Address]):
-    """A next hop to probe."""
-
-    target: Address
-    """Its address. If that changes, probing starts afresh."""
-    mtu: int = 1500
-    """The size of its full-size probes. With 0, all its probes are small."""
-    has_alternative: bool = False
-    """Whether it is one of several for a prefix, so that a failure matters even if all gateways share it."""
-
-
-@dataclass(frozen=True, slots=True)
-class Probe:
-    """A probe to send."""
-
-    name: str
-    mac: str
-    """Empty for a broadcast."""
-    size_bytes: int = 0
-    """The size to which its payload is padded."""
-
-
-@dataclass(slots=True, eq=False)
-class NextHop(Generic[Address]):
-    """The probes of one next hop."""
-
-    name: str
-    subject: Subject[Address]
-    state: State = State.UNKNOWN
-    mac: str = ""
-    replaced_mac: str = ""
-    """The MAC address that stopped answering when `mac` began to."""
-    other_replies: int = 0
-    """Consecutive replies that came only from other MAC addresses."""
-    missed: int = 0
-    """Consecutive misses, apart from those of full-size probes."""
-    answered: int = 0
-    pending: Probe | None = None
-    sent_s: float = -math.inf
-    lost_full_size: bool = False
-    owed: deque[tuple[float, LossWindow]] = field(default_factory=lambda: deque(maxlen=2 * FAILURE_THRESHOLD))
-    """The last misses, whose replies may still arrive: when and where each was counted."""
-    checks: int = 1
-    """Probes to send out of turn."""
-    lost_s: float = -math.inf
-    window: LossWindow = field(default_factory=LossWindow)
-
-    @property
-    def key(self) -> int:
-        """Its entry in `Experience.silent`."""
-        return crc32(self.name.encode())
-
-    @property
-    def is_suspect(self) -> bool:
-        """Whether it has missed a probe, but is not down yet."""
-        return self.state is State.OK and (self.missed > 0 or self.lost_full_size)
-
-    def follow(self, mac: str) -> None:
-        """Probe the MAC address that OVN has learned. It stays for as long as it answers."""
-        if mac != self.mac:
-            self.mac, self.replaced_mac, self.other_replies = mac, "", 0
-
-    def identify(self, macs: Sequence[str]) -> None:
-        """Take the senders of its replies. After a failover upstream, the former master may answer too."""
-        if self.replaced_mac in macs:
-            self.replaced_mac = ""
-        self.mac = self.mac or macs[0]
-        self.other_replies = 0 if self.mac in macs else self.other_replies + 1
-        if self.other_replies >= FAILURE_THRESHOLD:
-            self.mac, self.replaced_mac, self.other_replies = macs[0], self.mac, 0
-        elif self.other_replies:
-            self.checks = max(1, self.checks)
 
 
 class Prober(Generic[Address]):
@@ -363,6 +285,8 @@ class Prober(Generic[Address]):
         if self._is_path_down and hop.state is State.OK:
             return
         hop.checks = 0
+        if not hop.is_suspect:
+            hop.silent_since_s = hop.sent_s
         if probe.size_bytes:
             hop.lost_full_size = True
         else:
@@ -422,7 +346,19 @@ class Prober(Generic[Address]):
             return 0.0
         return max(sum(results[-20:]) / 20, sum(results) / len(results))
 
-    def _misses_needed(self, hop: NextHop[Address]) -> int:
+    def _misses_needed(self, hop: NextHop[Address]) -> float:
+        """Return after how many misses a next hop is down.
+
+        One whose packets still arrive has a busy control plane, or a full link. Only another gateway can show that it
+        does not hear this one, so no route is withdrawn without that.
+        """
+        by_chance = self._misses_by_chance(hop)
+        if hop.forwarded_s <= max(hop.silent_since_s + FAST_INTERVAL_S, self._now_s - FORWARDED_S):
+            return by_chance
+        is_heard_elsewhere = any(hop.key not in peer.silent for peer in self._peers)
+        return math.inf if hop.subject.has_alternative and not is_heard_elsewhere else max(by_chance, SHARED_MISSES)
+
+    def _misses_by_chance(self, hop: NextHop[Address]) -> int:
         """Return the length of a silence that chance cannot explain."""
         peers = () if hop.subject.has_alternative else self._peers
         own_rate = self._miss_rate

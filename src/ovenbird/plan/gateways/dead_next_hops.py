@@ -3,7 +3,8 @@
 OVN spreads flows over all routes to a prefix, so the flows of a dead next hop are lost. The active gateway probes
 external next hops, and a workload's host probes the workload. Unknown state changes nothing. A next hop is restored
 after the same hold-down as a gateway, unless it has only been waiting for its workload to start. If all next hops of a
-prefix are dead, all its routes stay.
+prefix are dead, all its routes stay. They also return together, because a route whose next hop answers must never be
+removed.
 
 Pure; times are from any monotonic clock.
 """
@@ -13,6 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
+from itertools import product
 
 from ovenbird.model.objects.kinds import ExternalNetwork, Route, Router
 from ovenbird.model.reports.facts import State
@@ -24,6 +26,8 @@ from ovenbird.plan.objects.port_settings import next_hop_ports
 
 HopKey = tuple[str, str]
 """(gateway port, next hop address)"""
+Alternatives = Mapping[HopKey, Collection[frozenset[HopKey]]]
+"""Next hop -> all next hops of each prefix for which it is one of several."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,16 +43,26 @@ class HopStatus:
     """Whether it is withdrawn only because no host has had its port, which is no failure."""
 
 
+_IN_USE = HopStatus(is_withdrawn=False)
+
+
 def evaluate(
-    reported: Mapping[HopKey, State | None], before: Mapping[HopKey, HopStatus], now_s: float, hold_down: HoldDown
+    reported: Mapping[HopKey, State | None],
+    before: Mapping[HopKey, HopStatus],
+    now_s: float,
+    hold_down: HoldDown,
+    ecmp: Alternatives,
 ) -> dict[HopKey, HopStatus]:
     """Return the next hops that are or recently were withdrawn. `reported` has the state of all monitored ones."""
-    found = {}
-    for key, state in reported.items():
-        hop = _evaluate_hop(before.get(key, HopStatus(is_withdrawn=False)), state, now_s, hold_down)
-        if hop.is_withdrawn or hop.failures_s:
-            found[key] = hop
-    return found
+    hops = {key: _evaluate_hop(before.get(key, _IN_USE), state, now_s, hold_down) for key, state in reported.items()}
+    was_in_use = {key for key in hops if not before.get(key, _IN_USE).is_withdrawn}
+    in_use = {key for key, hop in hops.items() if not hop.is_withdrawn}
+    for key in hops.keys() - in_use:
+        # Its route has stayed because all were withdrawn, and the end of another one's hold-down would remove it now.
+        is_displaced = any(group.isdisjoint(was_in_use) and not group.isdisjoint(in_use) for group in ecmp.get(key, ()))
+        if is_displaced and reported[key] is State.OK:
+            hops[key] = replace(_IN_USE, failures_s=hops[key].failures_s)
+    return {key: hop for key, hop in hops.items() if hop.is_withdrawn or hop.failures_s}
 
 
 def _evaluate_hop(hop: HopStatus, state: State | None, now_s: float, hold_down: HoldDown) -> HopStatus:
@@ -100,6 +114,18 @@ def shared_hops(inventory: InventoryView) -> dict[HopKey, str]:
             external = inventory.spec(ExternalNetwork, network)
             watched = watched_routes(spec, network, external) if external is not None else {}
             found |= {(gateway_port, route.via): what for route, what in watched.items() if route.to in several}
+    return found
+
+
+def alternatives(inventory: InventoryView) -> Alternatives:
+    """Return the next hops of all ECMP routes, each with those that share a prefix with it."""
+    found: dict[HopKey, list[frozenset[HopKey]]] = {}
+    for name, declared in inventory.of_kind("Router").items():
+        if isinstance(spec := declared.spec, Router):
+            for owner, prefix in product(_hop_owners(name, spec), sorted(_ecmp_prefixes(spec))):
+                group = frozenset((owner, route.via) for route in spec.routes if route.to == prefix)
+                for key in group:
+                    found.setdefault(key, []).append(group)
     return found
 
 

@@ -11,16 +11,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports import facts
-from ovenbird.plan.gateways import dead_next_hops, new_sessions, orders, partition, readiness
+from ovenbird.plan.gateways import dead_next_hops, orders, partition, readiness, sessions
 from ovenbird.plan.gateways.dead_next_hops import HopKey, HopStatus
 from ovenbird.plan.gateways.health import Measurements
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.members import conditions_of
-from ovenbird.plan.gateways.new_sessions import NewSessions
 from ovenbird.plan.gateways.orders import Orders, Promotion
 from ovenbird.plan.gateways.partition import Pair, Partition, PartitionState
-from ovenbird.plan.gateways.ranking import RECHECK_S, Ranking, rank
+from ovenbird.plan.gateways.ranking import CUT_RECHECK_S, RECHECK_S, Ranking, rank
 from ovenbird.plan.gateways.readiness import ReadinessState
+from ovenbird.plan.gateways.sessions import Sessions
 from ovenbird.plan.gateways.snapshot import Snapshot, chassis_states, workload_hop_state
 from ovenbird.plan.objects.rows import Placement
 
@@ -32,7 +32,7 @@ class State:
     """The desired orders, and what is kept between decisions. Times are monotonic."""
 
     orders: Orders = field(default_factory=Orders)
-    sessions: NewSessions = field(default_factory=NewSessions)
+    sessions: Sessions = field(default_factory=Sessions)
     readiness: ReadinessState = field(default_factory=ReadinessState)
     ranking: Ranking = field(default_factory=Ranking)
     pairs: PartitionState = field(default_factory=PartitionState)
@@ -43,7 +43,8 @@ class State:
     @property
     def recheck_s(self) -> float:
         """How soon a suspected fault may have lasted long enough to count; infinite if there is none."""
-        return RECHECK_S if self.pairs.is_waiting else self.ranking.recheck_s
+        doubt_s = CUT_RECHECK_S if self.sessions.doubted else math.inf
+        return RECHECK_S if self.pairs.is_waiting else min(doubt_s, self.ranking.recheck_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,10 +105,11 @@ def take_over(before: State, in_nb: Placement, watched: frozenset[Pair], now_s: 
 def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Decision]:
     """Return the next state and the decision. It may be called at any rate."""
     hold_down = HoldDown.of(snapshot.cluster.gateways)
-    sessions, reports = new_sessions.observe(before.sessions, snapshot.reports, now_s)
+    bfd, reports = sessions.observe(before.sessions, snapshot.reports, now_s, snapshot.cluster.bfd.min_rx_ms / 1000)
     snapshot = replace(snapshot, reports=reports)
     ready, gateways = readiness.observe(before.readiness, snapshot, now_s)
-    ranking = rank(before.ranking, snapshot, gateways, now_s)
+    gateways = replace(gateways, dead=gateways.dead - bfd.doubted, doubted=bfd.doubted)
+    ranking = rank(before.ranking, snapshot, gateways, before.orders.placement.preferred, now_s)
 
     chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead))
     pairs = partition.evaluate(
@@ -126,12 +128,12 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     ordered, promotions = orders.advance(before.orders, conditions, now_s)
 
     reported = _next_hop_states(snapshot, ranking, gateways.dead)
-    next_hops = dead_next_hops.evaluate(reported, before.next_hops, now_s, hold_down)
+    next_hops = dead_next_hops.evaluate(reported, before.next_hops, now_s, hold_down, snapshot.ports.alternatives)
     placement = replace(ordered.placement, unreachable_hops=_withdrawn_by_port(next_hops))
 
     state = State(
         orders=replace(ordered, placement=placement),
-        sessions=sessions,
+        sessions=bfd,
         readiness=ready,
         ranking=ranking,
         pairs=pairs,

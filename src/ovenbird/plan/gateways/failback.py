@@ -44,7 +44,7 @@ class Cause(Enum):
     DRAIN = "drain"
     UNFIT = "unfit"
     TRIAL = "trial"
-    """The active gateway's IP probes fail, and only a standby that serves a router can show whether it does better."""
+    """IP probes have failed, and a gateway can show that it does better only while it serves a router."""
     FAILBACK = "failback"
     """The preferred gateway is healthy again, and the policy allows failback."""
     UNPAIRED = "unpaired"
@@ -54,7 +54,7 @@ class Cause(Enum):
 
 
 PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK, Cause.TRIAL})
-"""Causes of a move away from a working gateway. An unhealthy or dead gateway cannot keep forwarding during a move."""
+"""Causes of a move away from a working gateway. The move from an unhealthy one is planned too, if it still forwards."""
 
 
 class Fault(IntEnum):
@@ -65,10 +65,14 @@ class Fault(IntEnum):
     DEAD_ROUTE = 2
     """The next hop of a static route does not answer."""
     HEAVY_LOSS = 3
-    DEAD_NEXT_HOP = 4
-    CUT_OFF = 5
+    DEAD_FAMILY = 4
+    """It forwards only one of IPv4 and IPv6, or through only some of the default next hops."""
+    NO_TRAFFIC = 5
+    """It passes no IP packets, or reaches none of the workloads. From here on, it forwards nothing."""
+    DEAD_NEXT_HOP = 6
+    CUT_OFF = 7
     """It has no carrier, bridge, flows or ovs-vswitchd."""
-    DEAD = 6
+    DEAD = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,9 +90,12 @@ class Gateways:
     zones: Mapping[str, str] = field(default_factory=dict)
     seen_by: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway -> the hosts whose BFD session with it is up."""
+    missed_by: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """Gateway -> the hosts whose BFD session with it is down."""
     dead: frozenset[str] = frozenset()
     """Gateways that a majority of their BFD peers see down (`ovenbird.plan.gateways.bfd`)."""
-
+    doubted: frozenset[str] = frozenset()
+    """Hosts that look dead, but possibly only in an outage that others share (`ovenbird.plan.gateways.sessions`)."""
     lost: frozenset[str] = frozenset()
     """Gateways that have not been healthy for a long time.
 
@@ -104,7 +111,7 @@ class Gateways:
     @property
     def obstacles(self) -> object:
         """A value that changes when a move that had to wait may have become possible or necessary."""
-        return set(self.healthy_since_s), self.dead, self.stalled, self.impaired
+        return set(self.healthy_since_s), self.dead, self.doubted, self.stalled, self.impaired
 
     @property
     def last(self) -> frozenset[str]:
@@ -235,6 +242,12 @@ def merge_group(group: Sequence[RouterState]) -> RouterState:
     )
 
 
+def still_forwards(router: RouterState, gateway: str, gateways: Gateways) -> bool:
+    """Return whether a gateway carries some of a router's traffic, so that a planned move can keep that."""
+    has_stopped = gateway in router.unhealthy and router.faults.get(gateway, Fault.NONE) >= Fault.NO_TRAFFIC
+    return not (has_stopped or gateway in gateways.dead or gateway in router.barred)
+
+
 def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gateways) -> list[str]:
     """Return the standbys in the order in which OVN should try them. Those in service keep their order.
 
@@ -259,7 +272,7 @@ def _choose_first(
         return leader, None
     if router.requested == router.preferred and _may_take_over(router, router.preferred, gateways):
         return router.preferred, router.requested_cause
-    if _is_ready(router, router.trial, gateways) and _fault(router, router.trial, gateways) is Fault.NONE:
+    if _is_ready(router, router.trial, gateways) and _fault(router, router.trial, gateways) <= Fault.NO_TRAFFIC:
         return router.trial, Cause.TRIAL
     if last_resort := _last_resort(router, gateways):
         return last_resort
@@ -375,10 +388,14 @@ def _has_failed_over(router: RouterState, memory: FailbackState, gateways: Gatew
     if active in gateways.excluded and (leader not in gateways.dead or _has_healthy_gateway(router, gateways)):
         return False
     # An awaited gateway continues to serve with its old flows, whatever the new SB says.
-    if leader in gateways.awaited:
+    if leader in gateways.awaited or leader in gateways.doubted:
         return False
     # If a third host sees the first gateway, the two are partitioned, and both serve the router.
     if memory.settled and gateways.seen_by.get(leader, frozenset()) - {leader, active}:
+        return False
+    # If they have lost the new one too, the outage is shared, and its claim is only ahead of their reports.
+    has_lost_active = gateways.missed_by.get(active, frozenset()) - {leader}
+    if has_lost_active and not gateways.seen_by.get(active, frozenset()) - {leader}:
         return False
     is_expected = not memory.settled and leader not in gateways.dead
     wait_s = PENDING_S if is_expected else NEW_ORDER_S

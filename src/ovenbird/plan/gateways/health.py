@@ -24,6 +24,7 @@ UPLINK = "uplink"
 BRIDGE = "bridge"
 FLOWS = "flows"
 TUNNELS = "tunnels"
+IP_PROBES = "IP forwarding"
 NEXT_HOP = "next hop of "
 BY_IPV6 = " by IPv6"
 """The suffix after a network's name for its IPv6 next hop."""
@@ -223,7 +224,7 @@ def is_impaired(report: GatewayHealthReport) -> bool:
         for what, finding in findings.items():
             if what != OVN_CONTROLLER and (finding.state is State.BAD or finding.unanswered_probes is not None):
                 return True
-    return any(path.is_silent and path.has_answered for path in report.ip_paths.values())
+    return any(path.is_blocked and path.has_answered for path in report.ip_paths.values())
 
 
 def is_connected(findings: Mapping[str, CheckResult]) -> bool | None:

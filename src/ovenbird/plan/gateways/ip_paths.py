@@ -1,34 +1,35 @@
-"""Decides from the gateways' IP probes which gateways to avoid, and when to try a standby (ADR 0055). Pure.
+"""Decides from the gateways' IP probes which gateways to avoid, and when to try one with a router (ADR 0055). Pure.
 
-A failing path proves nothing alone, because the target may be down or may limit ICMP. A gateway is avoided only
-while another one does clearly better on the same path. A standby can be measured only once it serves a router, so one
-router goes first, by a planned move. Times are monotonic.
+A silent path proves nothing alone, because the target may be down, or the upstream may block an address. A gateway is
+avoided only if another one gets the replies that it misses. A gateway can probe only while it serves a router. One
+router therefore goes first, by a planned move: to a standby, and later back to the avoided gateway.
+
+Times are monotonic.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum
+from typing import Protocol
 
 from ovenbird.model.reports.ip_paths import IpPath, describe_failure
-from ovenbird.plan.gateways.comparison import CLEARLY, LASTING_S, MEMORY_S
 from ovenbird.plan.gateways.hysteresis import HoldDown, held_since
 
 SETTLE_S = 1.0
 """Gateways do not notice the end of a shared outage at the same moment. Paths that take turns add to this."""
 TURN_S = 0.06
-NEVER_ANSWERED_S = 10.0
-"""The wait before a trial for a target that has not replied to any gateway, and so probably ignores ICMP."""
-TRIAL_S = 30.0
-LOSS_TRIAL_EVERY_S = 3600.0
-"""After a futile trial, partial loss is no reason for another one for this long."""
-USABLE_PERCENT = 50.0
-"""With more loss than this, a rate limiter may be starving the silent gateway."""
+WITH_TRAFFIC_S = 15.0
+"""The wait if other packets still arrive. No rate limiter starves one gateway for this long while it serves another."""
+TRIAL_S = 15.0
+TRIAL_PORTS = 2
+"""The first router's address may be one that the upstream blocks."""
 PROVEN_S = 60.0
 """After this long with routers, a gateway's next failure is no relapse."""
-RELAPSE_FACTOR, LONGEST_HOLD_DOWN_S = 4, 86_400.0
-"""A standby's probes miss an inbound fault, so each relapse costs an outage. They must quickly become rare."""
+RELAPSE_FACTOR, LEAST_HOLD_DOWN_S = 4, 30.0
+"""Only a router can show that a gateway works again, and a relapse costs that router an outage."""
 
 Results = Mapping[str, IpPath]
 """The current results for one path, by gateway. A gateway that reports no result has an empty one."""
@@ -40,25 +41,36 @@ class Standing:
 
     why: str = ""
     """Why it is avoided; "" if it is not."""
+    avoided_s: float = -math.inf
+    """When its hold-down began."""
+    blocked_since_s: float | None = None
     worse_since_s: float | None = None
-    recovered_since_s: float | None = None
     working_since_s: float | None = None
-    lossy_s: float = -math.inf
-    """When it was last lossy, if that was recently."""
     failures: int = 0
     """How often it has been avoided since it last proved itself."""
+    tried_ports: frozenset[str] = frozenset()
+    """Its ports whose trial has shown no better gateway during its current silence."""
+
+
+class Purpose(Enum):
+    """Why the router of a trial moves."""
+
+    STANDBY = "to show whether another gateway does better"
+    UNDO = "because no other gateway did better"
+    RETURN = "to show whether an avoided gateway works again"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trial:
-    """The planned move of one router, which shows whether a standby does better than the active gateway."""
+    """The planned move of one router."""
 
+    purpose: Purpose
     port: str
-    standby: str
-    active: str
-    result: IpPath
-    """The active gateway's last result. It can measure no more if this was its only router."""
+    origin: str
+    gateway: str
     began_s: float
+    failed: frozenset[str] = frozenset()
+    """The standbys that have done no better in this trial."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,10 +78,7 @@ class PathState:
     """What is kept for one path."""
 
     standings: Mapping[str, Standing] = field(default_factory=dict)
-    failing_since_s: float | None = None
     trial: Trial | None = None
-    tried: frozenset[str] = frozenset()
-    """The gateways that have been tried during the current failure."""
     futile_s: tuple[float, ...] = ()
     """When the recent trials ended that have shown no better gateway."""
 
@@ -87,148 +96,185 @@ class PathState:
 NOTHING = PathState()
 _CLEAN = Standing()
 
-FindTrial = Callable[[str, Collection[str], bool], tuple[str, str] | None]
-"""Takes a failing gateway, the standbys to choose from, and whether traffic has stopped; returns a port and standby."""
+
+class Routers(Protocol):
+    """The gateway ports on one path whose planned move keeps their connections."""
+
+    def active(self, port: str) -> str | None:
+        """Return a port's active gateway."""
+
+    def moves_from(self, gateway: str) -> Sequence[tuple[str, str]]:
+        """Return each port of a gateway with each standby that could take it now, the cheapest move first."""
+
+    def returning_to(self, gateway: str) -> Mapping[str, float]:
+        """Return the ports that would fail back to a gateway, each with its delay in seconds."""
 
 
 def evaluate(
     before: PathState,
     results: Results,
-    find_trial: FindTrial,
+    routers: Routers,
     now_s: float,
     *,
     hold_down: HoldDown,
     path_count: int = 1,
+    inherits: bool = False,
 ) -> PathState:
-    """Return the next state of one path. `path_count` counts all paths."""
-    trial = before.trial
-    compared = dict(results)
-    if trial is not None and not results.get(trial.active, IpPath()).is_active:
-        compared[trial.active] = trial.result
+    """Return the next state of one path. `path_count` counts all paths.
 
+    A new controller `inherits` the last results of standbys. It would otherwise fail back to an avoided gateway.
+    """
     standings = {}
-    for gateway in {*before.standings, *compared}:
-        standings[gateway] = _aged(before.standings.get(gateway, _CLEAN), compared.get(gateway), now_s, hold_down)
-    for gateway in sorted(compared):
-        # A new controller would otherwise fail back to a gateway that its predecessor has avoided.
-        was_avoided = before == NOTHING and not compared[gateway].is_active
-        settle_s = 0.0 if was_avoided else SETTLE_S + TURN_S * path_count
-        standings |= _compared(gateway, compared, standings, now_s, settle_s)
+    for gateway in {*before.standings, *results}:
+        standing = _aged(before.standings.get(gateway, _CLEAN), results.get(gateway), now_s)
+        wait_s = _wait_s(gateway, standing, results, before.trial, SETTLE_S + TURN_S * path_count, inherits=inherits)
+        since_s = held_since(standing.worse_since_s, wait_s < math.inf, now_s)
+        standing = replace(standing, worse_since_s=since_s)
+        if since_s is not None and now_s - since_s >= wait_s:
+            standing = _avoided(standing, describe_failure(results[gateway]), now_s)
+        standings[gateway] = standing
 
-    is_failing = any(result.is_active and result.is_failing for result in compared.values())
-    has_ended = not is_failing and any(result.is_working for result in compared.values())
     state = PathState(
-        standings={gateway: standing for gateway, standing in standings.items() if standing != _CLEAN},
-        failing_since_s=held_since(before.failing_since_s, is_failing, now_s),
-        trial=trial,
-        tried=frozenset() if has_ended else before.tried,
-        futile_s=tuple(at_s for at_s in before.futile_s if now_s - at_s < LOSS_TRIAL_EVERY_S),
+        standings=standings,
+        trial=before.trial,
+        futile_s=tuple(at_s for at_s in before.futile_s if now_s - at_s < hold_down.memory_s),
     )
-    if trial is not None:
-        return _with_trial_result(state, trial, compared, now_s)
-    return _with_new_trial(state, results, find_trial, now_s, hold_down)
+    if state.trial is not None:
+        state = _with_trial_result(state, state.trial, results, routers, now_s)
+    else:
+        state = _with_standby_trial(state, results, routers, now_s, hold_down)
+        state = state if state.trial else _with_return(state, results, routers, now_s, hold_down)
+    return replace(
+        state, standings={name: standing for name, standing in state.standings.items() if standing != _CLEAN}
+    )
 
 
-def _aged(own: Standing, result: IpPath | None, now_s: float, hold_down: HoldDown) -> Standing:
-    """Update a gateway's timers, and end its hold-down. `result` is None while it does not report."""
-    if result is not None and result.is_lossy:
-        own = replace(own, lossy_s=now_s)
-    elif now_s - own.lossy_s >= MEMORY_S:
-        own = replace(own, lossy_s=-math.inf)
-
-    is_proving_itself = own.failures > 0 and result is not None and result.is_active and not result.is_failing
-    working_since_s = held_since(own.working_since_s, is_proving_itself, now_s)
-    own = replace(own, working_since_s=working_since_s)
+def _aged(own: Standing, result: IpPath | None, now_s: float) -> Standing:
+    """Update a gateway's timers. `result` is None while it does not report."""
+    is_working = result is not None and result.is_working
+    working_since_s = held_since(own.working_since_s, is_working and own.failures > 0, now_s)
     if working_since_s is not None and now_s - working_since_s >= PROVEN_S:
-        own = replace(own, failures=0, working_since_s=None)
-
-    has_recovered = bool(own.why) and result is not None and not result.is_failing
-    recovered_since_s = held_since(own.recovered_since_s, has_recovered, now_s)
-    hold_down_s = min(LONGEST_HOLD_DOWN_S, hold_down.first_s * RELAPSE_FACTOR ** max(0, own.failures - 1))
-    if recovered_since_s is not None and now_s - recovered_since_s >= hold_down_s:
-        return replace(own, why="", recovered_since_s=None)
-    return replace(own, recovered_since_s=recovered_since_s)
-
-
-def _compared(
-    gateway: str, results: Results, standings: Mapping[str, Standing], now_s: float, settle_s: float
-) -> dict[str, Standing]:
-    """Return the standings that change by the comparison of one gateway with the others."""
-    own, result = standings[gateway], results[gateway]
-    waits_s = {}
-    if result.is_failing:
-        waits_s = {other: _wait_s(result, results[other], standings[other], settle_s) for other in results}
-    better = [other for other, wait_s in waits_s.items() if wait_s < math.inf]
-    # A gateway that is still avoided may have become the only one that works.
-    is_news = bool(better) and (not own.why or all(standings[other].why for other in better))
-    since_s = held_since(own.worse_since_s, is_news, now_s)
-    if since_s is None or now_s - since_s < min(waits_s.values()):
-        return {gateway: replace(own, worse_since_s=since_s)}
-
-    changed = {other: replace(standings[other], why="", recovered_since_s=None) for other in better}
-    why = describe_failure(result)
-    return changed | {gateway: replace(own, why=why, worse_since_s=None, failures=own.failures + 1)}
+        return _CLEAN
+    is_blocked = result is not None and result.is_blocked and (result.is_active or own.blocked_since_s is not None)
+    own = replace(
+        own, working_since_s=working_since_s, blocked_since_s=held_since(own.blocked_since_s, is_blocked, now_s)
+    )
+    if result is not None and (is_working or not (result.is_active or result.is_silent)):
+        own = replace(own, tried_ports=frozenset())
+    return replace(own, why="") if is_working else own
 
 
-def _wait_s(failing: IpPath, other: IpPath, standing: Standing, settle_s: float) -> float:
-    """Return how long another gateway must have been better than a failing one; infinite if it is not better."""
-    if not other.is_active or other.is_silent:
+def _wait_s(
+    gateway: str, standing: Standing, results: Results, trial: Trial | None, settle_s: float, *, inherits: bool
+) -> float:
+    """Return how long a gateway must have been worse than another one; infinite if it is not worse."""
+    result = results.get(gateway)
+    if result is None or standing.why or not result.is_silent:
         return math.inf
-    if failing.is_silent:
-        if other.is_working:
-            return settle_s
-        is_usable = other.is_lossy and other.loss is not None and other.loss.percent < USABLE_PERCENT
-        return MEMORY_S if is_usable else math.inf
-    # Behind a new rate limiter, the other gateway has few samples, so that its earlier ones still hide the loss.
-    if failing.loss is None or other.loss is None or not other.is_answered:
-        return math.inf
-    # Two gateways never notice the end of a shared loss together.
-    has_just_recovered = standing.lossy_s > -math.inf and not other.is_lossy
-    is_clear = failing.loss.least > other.loss.most and failing.loss.percent >= CLEARLY * other.loss.percent
-    return LASTING_S if is_clear and not has_just_recovered else math.inf
+    if not result.is_active and not (trial and trial.origin == gateway):
+        was_avoided = inherits and result.is_blocked and any(other.is_working for other in results.values())
+        return 0.0 if was_avoided else math.inf
+    # After a failback, the gateway that worked may have no router left with which to probe.
+    is_shared = any(other.is_active and not other.is_working for name, other in results.items() if name != gateway)
+    is_relapse = standing.failures > 0 and result.is_blocked and not is_shared
+    if is_relapse or any(result.speaks_against(other) for other in results.values()):
+        return settle_s if result.is_blocked else WITH_TRAFFIC_S
+    return math.inf
 
 
-def _with_trial_result(state: PathState, trial: Trial, results: Results, now_s: float) -> PathState:
-    result = results[trial.active]
-    if trial.active in state.avoided:
+def _avoided(standing: Standing, why: str, now_s: float) -> Standing:
+    return replace(standing, why=why, avoided_s=now_s, worse_since_s=None, failures=standing.failures + 1)
+
+
+def _with_trial_result(state: PathState, trial: Trial, results: Results, routers: Routers, now_s: float) -> PathState:
+    result = results.get(trial.gateway, IpPath())
+    has_failed = (result.is_active and result.is_silent) or now_s - trial.began_s >= TRIAL_S
+    if trial.purpose is Purpose.UNDO:
+        is_back = routers.active(trial.port) == trial.gateway and result.is_active
+        return replace(state, trial=None) if is_back or now_s - trial.began_s >= TRIAL_S else state
+    if trial.purpose is Purpose.RETURN:
+        standing = state.standings[trial.gateway]
+        if standing.why and has_failed:
+            standing = _avoided(standing, standing.why, now_s)
+        elif standing.why:
+            return state
+        return replace(state, trial=None, standings={**state.standings, trial.gateway: standing})
+
+    if trial.origin in state.avoided:
         return replace(state, trial=None)
-    standby = results.get(trial.standby, IpPath())
-    is_no_better = standby.is_active and standby.is_failing and not state.is_waiting
-    if is_no_better or not result.is_failing or now_s - trial.began_s >= TRIAL_S:
-        tried = state.tried | {trial.active, trial.standby}
-        return replace(state, trial=None, tried=tried, futile_s=(*state.futile_s, now_s))
-    return replace(state, trial=replace(trial, result=result))
+    has_recovered = results.get(trial.origin, IpPath()).is_working
+    if not has_recovered and (state.is_waiting or not has_failed):
+        return state
+    failed = trial.failed | {trial.gateway}
+    moves = () if has_recovered else routers.moves_from(trial.gateway)
+    untried = (standby for port, standby in moves if port == trial.port and standby not in {trial.origin, *failed})
+    if standby := next(untried, ""):
+        return replace(state, trial=replace(trial, gateway=standby, began_s=now_s, failed=failed))
+    origin = state.standings.get(trial.origin, _CLEAN)
+    return replace(
+        state,
+        standings={**state.standings, trial.origin: replace(origin, tried_ports=origin.tried_ports | {trial.port})},
+        trial=Trial(purpose=Purpose.UNDO, port=trial.port, origin=trial.gateway, gateway=trial.origin, began_s=now_s),
+        futile_s=(*state.futile_s, now_s),
+    )
 
 
-def _with_new_trial(
-    state: PathState, results: Results, find_trial: FindTrial, now_s: float, hold_down: HoldDown
+def _with_standby_trial(
+    state: PathState, results: Results, routers: Routers, now_s: float, hold_down: HoldDown
 ) -> PathState:
-    active = {gateway: result for gateway, result in results.items() if result.is_active}
-    # A gateway that serves a router and is not failing is about to show whether it is better.
-    if state.failing_since_s is None or not all(result.is_failing for result in active.values()):
+    """Try a standby if exactly one gateway has routers that get no packets, and no other one can show why."""
+    # A gateway whose trials are used up says nothing about the others: its only address may be blocked.
+    serving = [
+        gateway
+        for gateway, result in results.items()
+        if result.is_active and len(state.standings[gateway].tried_ports) < min(TRIAL_PORTS, result.source_count)
+    ]
+    silent = [gateway for gateway in serving if results[gateway].is_silent]
+    if len(silent) != 1 or state.is_waiting:
         return state
-    standbys = {gateway for gateway, result in results.items() if not (result.is_active or result.is_failing)}
-    standbys -= state.tried
-    if not standbys:
+    origin, result = silent[0], results[silent[0]]
+    since_s = state.standings[origin].blocked_since_s
+    has_answered = any(other.has_answered and other.target == result.target for other in results.values())
+    serves_alone = len(serving) == 1
+    # With several addresses and another active gateway, the comparison needs no trial.
+    if since_s is None or not has_answered or not (serves_alone or result.source_count == 1):
         return state
+    are_all_avoided = results.keys() <= state.avoided.keys()
+    if origin in state.avoided and not (serves_alone and are_all_avoided):
+        return state  # its routers are leaving
 
-    has_answered = any(result.has_answered for result in results.values())
-    for gateway, result in sorted(active.items()):
-        if now_s - state.failing_since_s < _trial_wait_s(state, result, has_answered, now_s, hold_down):
+    wait_s = 0.0 if serves_alone else SETTLE_S  # the other gateways may be about to notice the same outage
+    if state.futile_s:  # a target that keeps failing must not keep a router moving
+        wait_s = hold_down.duration_s(state.futile_s, now_s)
+    tried = state.standings[origin].tried_ports
+    moves = [move for move in routers.moves_from(origin) if move[0] not in tried and move[1] in results]
+    if now_s - since_s < wait_s or not moves:
+        return state
+    port, standby = min(moves, key=lambda move: results[move[1]].is_silent)
+    return replace(
+        state, trial=Trial(purpose=Purpose.STANDBY, port=port, origin=origin, gateway=standby, began_s=now_s)
+    )
+
+
+def _with_return(state: PathState, results: Results, routers: Routers, now_s: float, hold_down: HoldDown) -> PathState:
+    """End the hold-downs that are over, with a trial if a router can make one."""
+    for gateway in sorted(state.avoided.keys() & results.keys()):
+        standing = state.standings[gateway]
+        waited_s = now_s - standing.avoided_s
+        # A gateway forgets its silence when its agent restarts, or when the next gateway has had the same.
+        if waited_s < (_hold_down_s(standing.failures, hold_down) if results[gateway].is_silent else hold_down.first_s):
             continue
-        has_stopped = result.is_silent and has_answered
-        if chosen := find_trial(gateway, standbys, has_stopped):
-            port, standby = chosen
-            return replace(state, trial=Trial(port=port, standby=standby, active=gateway, result=result, began_s=now_s))
+        delays_s = routers.returning_to(gateway)
+        if not delays_s:
+            state = replace(state, standings={**state.standings, gateway: replace(standing, why="")})
+        elif due := sorted(port for port, delay_s in delays_s.items() if delay_s <= waited_s):
+            port = due[(standing.failures - 1) % len(due)]  # in turn, because the upstream may block one address
+            origin = routers.active(port) or ""
+            trial = Trial(purpose=Purpose.RETURN, port=port, origin=origin, gateway=gateway, began_s=now_s)
+            return replace(state, trial=trial)
     return state
 
 
-def _trial_wait_s(state: PathState, result: IpPath, has_answered: bool, now_s: float, hold_down: HoldDown) -> float:
-    """Return how long a failure must last before a standby is tried."""
-    if not has_answered:
-        return NEVER_ANSWERED_S
-    if not result.is_silent:
-        return math.inf if state.futile_s and not state.tried else 0.0
-    # A target that keeps failing for all gateways must not keep a router moving.
-    recent_s = [at_s for at_s in state.futile_s if now_s - at_s < hold_down.memory_s]
-    return hold_down.duration_s(recent_s, now_s) if recent_s and not state.tried else 0.0
+def _hold_down_s(failures: int, hold_down: HoldDown) -> float:
+    growing_s = max(hold_down.first_s, LEAST_HOLD_DOWN_S) * float(RELAPSE_FACTOR ** min(20, failures - 1))
+    return max(LEAST_HOLD_DOWN_S, min(hold_down.longest_s, growing_s))

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field, replace
-from functools import partial
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 
-from ovenbird.model.reports.facts import GatewayHealthReport
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.gateways import ip_paths
-from ovenbird.plan.gateways.failback import Fault, Gateways
+from ovenbird.plan.gateways.failback import DEFAULT_DELAY_S, Failback, Fault, Gateways
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.ip_paths import NOTHING, PathState
-from ovenbird.plan.gateways.path_loss import HEAVY_PERCENT
 from ovenbird.plan.gateways.ports import Ports
 from ovenbird.plan.gateways.snapshot import Snapshot, current_facts, eligible_gateways, gateway_hosts
 
-DILUTION = 6
-"""After a takeover, the IP probes' rate covers as little as 5 s, and that of the uplink's probes still 30 s."""
+INHERIT_S = 15.0
+"""All gateways report to a new controller within this time."""
 FaultsByPort = Mapping[str, Mapping[str, Fault]]
 
 
@@ -27,8 +24,8 @@ class Verdict:
 
     next_hop: str
     gateway: str
-    fault: Fault
-    """What is wrong with it now; none during its hold-down."""
+    has_traffic: bool
+    """Whether it still forwards other packets there."""
     why: str
 
 
@@ -38,6 +35,8 @@ class IpRanking:
 
     states: Mapping[str, PathState] = field(default_factory=dict)
     verdicts: tuple[Verdict, ...] = ()
+    began_s: float | None = None
+    """When this controller first looked at them."""
 
     @property
     def is_waiting(self) -> bool:
@@ -49,7 +48,7 @@ class IpRanking:
         gateways: dict[str, str] = {}
         for state in self.states.values():
             if state.trial is not None:
-                gateways |= dict.fromkeys(ports.groups.get(state.trial.port, ()), state.trial.standby)
+                gateways |= dict.fromkeys(ports.groups.get(state.trial.port, ()), state.trial.gateway)
         return gateways
 
     def by_port(self, ports: Ports) -> Iterator[tuple[str, Verdict]]:
@@ -59,89 +58,97 @@ class IpRanking:
                 if verdict.next_hop in need.next_hops:
                     yield port, verdict
 
+    def blocked_since_s(self, gateway: str, next_hops: frozenset[str]) -> float | None:
+        """Return since when a gateway has reported that it passes no IP packets to one of these next hops."""
+        standings = (state.standings.get(gateway) for name, state in self.states.items() if name in next_hops)
+        return min((one.blocked_since_s for one in standings if one and one.blocked_since_s is not None), default=None)
+
 
 def rank_ip_paths(
-    before: IpRanking, snapshot: Snapshot, gateways: Gateways, faults: FaultsByPort, now_s: float
+    before: IpRanking,
+    snapshot: Snapshot,
+    gateways: Gateways,
+    faults: FaultsByPort,
+    preferred: Mapping[str, str],
+    now_s: float,
 ) -> IpRanking:
     """Return the ranking after these reports. `faults` has what the other checks have found."""
     reported = {}
     for gateway, facts in current_facts(snapshot.reports).items():
         if facts.fitness.physnets and gateway not in gateways.dead:
-            reported[gateway] = _unexplained(facts.fitness)
-    failing = {name for results in reported.values() for name, result in results.items() if result.is_failing}
-    path_count = max(map(len, reported.values()), default=0)
+            reported[gateway] = facts.fitness.ip_paths
+    silent = {name for results in reported.values() for name, result in results.items() if result.is_silent}
+    began_s = now_s if before.began_s is None else before.began_s
 
     states, verdicts = {}, []
-    for name in sorted({*before.states, *failing}):
+    # Once its probes are turned off, nothing could show that a gateway works again.
+    probed = (name for name in before.states if not reported or any(name in paths for paths in reported.values()))
+    for name in sorted({*probed, *silent}):
         results = {gateway: paths.get(name, IpPath()) for gateway, paths in reported.items()}
         state = ip_paths.evaluate(
             before.states.get(name, NOTHING),
             results,
-            partial(_find_trial, snapshot, gateways, faults, name),
+            _Routers(snapshot, gateways, faults, preferred, name),
             now_s,
             hold_down=HoldDown.of(snapshot.cluster.gateways),
-            path_count=path_count,
+            path_count=max(map(len, reported.values()), default=0),
+            inherits=now_s - began_s < INHERIT_S,
         )
         if state != NOTHING:
             states[name] = state
         for gateway, why in state.avoided.items():
-            fault = _fault(results.get(gateway))
-            verdicts.append(Verdict(next_hop=name, gateway=gateway, fault=fault, why=why))
-    return IpRanking(states=states, verdicts=tuple(verdicts))
+            result = results.get(gateway, IpPath())
+            has_traffic = result.is_silent and not result.is_blocked
+            verdicts.append(Verdict(next_hop=name, gateway=gateway, has_traffic=has_traffic, why=why))
+    return IpRanking(states=states, verdicts=tuple(verdicts), began_s=began_s)
 
 
-def _unexplained(report: GatewayHealthReport) -> dict[str, IpPath]:
-    """Return the results without the loss that the uplink's own probes see too.
+@dataclass(frozen=True, slots=True)
+class _Routers:
+    """The `ip_paths.Routers` of one next hop."""
 
-    Those also measure the standbys (`comparison`), so a trial would only interfere.
-    """
-    results = dict(report.ip_paths)
-    for name, result in report.ip_paths.items():
-        uplink = report.loss.uplinks.get(result.physnet)
-        if uplink is None or result.loss is None or not result.is_lossy:
-            continue
-        rates = (uplink.path, *uplink.inbound.values())
-        if any(rate is not None and max(rate.most, DILUTION * rate.percent) >= result.loss.least for rate in rates):
-            results[name] = replace(result, loss=None, is_answered=False)
-    return results
+    snapshot: Snapshot
+    gateways: Gateways
+    faults: FaultsByPort
+    preferred: Mapping[str, str]
+    """Of the declared ports."""
+    next_hop: str
 
+    def active(self, port: str) -> str | None:
+        return self.snapshot.active.get(port)
 
-def _fault(result: IpPath | None) -> Fault:
-    """Return the fault of a gateway that is avoided. One that does not report is not known to have recovered."""
-    if result is None or result.is_silent:
-        return Fault.DEAD_NEXT_HOP
-    if result.loss is None or not result.is_lossy:
-        return Fault.NONE
-    return Fault.HEAVY_LOSS if result.loss.percent >= HEAVY_PERCENT else Fault.SLIGHT_LOSS
+    def moves_from(self, gateway: str) -> list[tuple[str, str]]:
+        ports = self.snapshot.ports
+        hosts = gateway_hosts(self.snapshot.cluster, self.snapshot.reports)
+        choices = []
+        for port in self._movable():
+            if self.active(port) == gateway and port not in self.gateways.stalled:
+                ready = eligible_gateways(ports, port, hosts).intersection(self.gateways.healthy_since_s)
+                standbys = ready.difference(self.faults.get(port, ()), (gateway,))
+                size = len(ports.groups[port])
+                choices += [(standby in self.gateways.drained, size, port, standby) for standby in standbys]
+        return [choice[-2:] for choice in sorted(choices)]
 
+    def returning_to(self, gateway: str) -> dict[str, float]:
+        if gateway in self.gateways.drained:
+            return {}
+        ports, delays_s = self.snapshot.ports, {}
+        for port in self._movable():
+            if (declared := ports.declared.get(port)) is None:
+                request = self.snapshot.requests.get(port)
+                preferred = request.gateway if request else ports.foreign[port].gateways.owner_order[0]
+                delay_s = DEFAULT_DELAY_S
+            else:
+                preferred = "" if declared.failback is Failback.MANUAL else self.preferred.get(port, "")
+                delay_s = declared.delay_s if declared.failback is Failback.DELAYED else 0.0
+            if preferred == gateway and self.active(port) != gateway:
+                is_possible = gateway in self.gateways.healthy_since_s and gateway not in self.faults.get(port, ())
+                delays_s[port] = delay_s if is_possible and port not in self.gateways.stalled else float("inf")
+        return delays_s
 
-def _find_trial(
-    snapshot: Snapshot,
-    gateways: Gateways,
-    faults: FaultsByPort,
-    next_hop: str,
-    failing: str,
-    standbys: Collection[str],
-    has_stopped: bool,
-) -> tuple[str, str] | None:
-    """Return the port whose move costs least, and the standby to try.
-
-    A drained standby, or a gateway router, whose move loses packets, is chosen only if traffic has stopped.
-    """
-    ports = snapshot.ports
-    ready = [name for name in standbys if name in gateways.healthy_since_s]
-    ready = [name for name in ready if has_stopped or name not in gateways.drained]
-    if not ready:
-        return None
-    hosts = gateway_hosts(snapshot.cluster, snapshot.reports)
-    choices = []
-    for port, need in ports.requirements.items():
-        if snapshot.active.get(port) != failing or next_hop not in need.next_hops or port in gateways.stalled:
-            continue
-        is_pinned = port in ports.declared and ports.declared[port].need.pinned
-        if is_pinned and not has_stopped:
-            continue
-        usable = eligible_gateways(ports, port, hosts).intersection(ready).difference(faults.get(port, ()))
-        size = len(ports.groups[port])
-        choices += [(standby in gateways.drained, is_pinned, size, port, standby) for standby in usable]
-    return min(choices)[-2:] if choices else None
+    def _movable(self) -> Iterator[str]:
+        """Yield the ports whose connections a planned move copies."""
+        ports = self.snapshot.ports
+        for port, need in ports.requirements.items() if self.snapshot.cluster.replicates_connections else ():
+            if self.next_hop in need.next_hops and not (port in ports.declared and ports.declared[port].need.pinned):
+                yield port

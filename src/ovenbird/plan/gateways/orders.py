@@ -264,7 +264,7 @@ class _Draft:
         self._lists[state.rows.uuid] = restored
         self._unsettled.difference_update(names)
         if is_ready and restored.order[0] != state.order[0]:
-            self._promote(names, first, Cause.MOVE)
+            self._promote(names, first, Cause.MOVE, is_planned=True)
 
     def _decide(self, router: RouterState, names: Sequence[str], previous_first: str) -> OrderDecision:
         """Decide the order that these ports share."""
@@ -272,6 +272,9 @@ class _Draft:
             router = replace(router, order=tuple(dict.fromkeys((router.preferred, *router.order))))
             for name in names:
                 self._waiting.pop(name, None)
+        for name in self._waiting.keys() & names:
+            if not failback.still_forwards(router, self._waiting[name].before, self._conditions.gateways):
+                del self._waiting[name]
         memory = next((self._memories[name] for name in names if name in self._memories), None)
         is_taken_out = previous_first in router.barred
         if is_taken_out:
@@ -299,13 +302,15 @@ class _Draft:
         else:
             self._unsettled.update(names)
         if decision.cause is not None:
-            self._promote(names, first, decision.cause)
+            forwards = failback.still_forwards(router, router.active or router.order[0], self._conditions.gateways)
+            is_planned = decision.cause in PLANNED_CAUSES or (decision.cause is Cause.UNFIT and forwards)
+            self._promote(names, first, decision.cause, is_planned=is_planned)
 
-    def _promote(self, names: Sequence[str], gateway: str, cause: Cause) -> None:
+    def _promote(self, names: Sequence[str], gateway: str, cause: Cause, *, is_planned: bool) -> None:
         for name in names:
             self.promotions.append(Promotion(port=name, gateway=gateway, cause=cause))
             active = self._conditions.active.get(name)
-            if cause in PLANNED_CAUSES and active is not None and active != gateway:
+            if is_planned and active is not None and active != gateway:
                 self._waiting[name] = Move(name, active, gateway)
 
 

@@ -247,14 +247,14 @@ def needs_confirmation(hosts: Sequence[Host]) -> bool:
     )
 
 
-def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
-    """Return, for each chassis, the hosts with a current report whose BFD session with it is up."""
+def seen_by(hosts: Sequence[Host], *, as_up: bool = True) -> dict[str, frozenset[str]]:
+    """Return, for each chassis, the hosts with a current report whose BFD session with it is up, or else down."""
     witnesses: dict[str, set[str]] = {}
     for host in hosts:
         if not host.has_heartbeat:
             continue
         for peer, is_up in host.bfd.items():
-            if is_up:
+            if is_up is as_up:
                 witnesses.setdefault(peer, set()).add(host.name)
     return {peer: frozenset(names) for peer, names in witnesses.items()}
 

@@ -60,6 +60,8 @@ class PathLoss:
     """The share of the workloads' hosts that it does not reach at all."""
     loss: Loss = NO_LOSS
     is_measured: bool = True
+    is_total: bool = False
+    """Whether no packet passes at all."""
     why: str = ""
 
     @property
@@ -123,12 +125,15 @@ def _wait_s(before: Cuts, link: Link) -> float:
 
 
 def _reach(gateway: str, reports: Reports) -> dict[str, bool | None]:
-    """Return whether a gateway reaches each host. Tunnel probes also cover the hosts without a BFD session."""
+    """Return whether a gateway reaches each host. Tunnel probes cover the hosts without a BFD session.
+
+    A full link loses several rounds of probes by chance, so a session that is up outweighs them.
+    """
     facts = reports[gateway]
     reached = dict(facts.bfd_up)
     for fault in facts.tunnels.faults if facts.tunnels else ():
         peer_tunnels = reports.get(fault.peer, NO_FACTS).tunnels
-        if not fault.path_mtu and peer_tunnels and peer_tunnels.answers:
+        if not fault.path_mtu and peer_tunnels and peer_tunnels.answers and not reached.get(fault.peer):
             reached[fault.peer] = False
     return reached
 
@@ -143,12 +148,21 @@ def has_loss(facts: HostFacts) -> bool:
     return any(rate and rate.least for rate in rates) or is_unlearned or False in facts.vlans.values()
 
 
-def path_loss(gateway: str, path: Path, gateways: Reports, cuts: Collection[Link]) -> PathLoss:
-    """Return what a gateway loses on a path. `gateways` has the reports of the gateways."""
+def path_loss(
+    gateway: str, path: Path, gateways: Reports, cuts: Collection[Link], *, counts_partial: bool = True
+) -> PathLoss:
+    """Return what a gateway loses on a path. `gateways` has the reports of the gateways.
+
+    A link that is merely full has the same partial loss as a faulty one, so that counts only if the operator wants it.
+    """
     facts = gateways[gateway]
     report = facts.fitness.loss
-    parts = [tunnel_loss(gateway, facts, path.senders), *_unlearned(facts, path)]
-    parts += [uplink_loss(gateway, physnet, gateways, path.need.measured) for physnet in sorted(path.need.physnets)]
+    parts = unlearned = list(_unlearned(facts, path))
+    if counts_partial:
+        uplinks = [
+            uplink_loss(gateway, physnet, gateways, path.need.measured) for physnet in sorted(path.need.physnets)
+        ]
+        parts = [tunnel_loss(gateway, facts, path.senders), *unlearned, *uplinks]
     reasons = [why for loss, why in parts if loss.least]
     cut_percent = 0.0
     if cut := sorted(host for name, host in cuts if name == gateway and host in path.senders):
@@ -158,10 +172,14 @@ def path_loss(gateway: str, path: Path, gateways: Reports, cuts: Collection[Link
         if facts.vlans.get(vlan) is False and any(other.vlans.get(vlan) for other in gateways.values()):
             cut_percent += 100 / len(path.vlans)
             reasons.append(f"its uplink does not receive VLAN {vlan}")
-    uplinks = (report.uplinks[physnet].path for physnet in path.need.physnets & report.uplinks.keys())
-    is_measured = None not in (report.tunnels, *uplinks)
-    total = _sum(loss for loss, _ in parts)
-    return PathLoss(cut_percent=cut_percent, loss=total, is_measured=is_measured, why="; ".join(reasons))
+    rates = (report.uplinks[physnet].path for physnet in path.need.physnets & report.uplinks.keys())
+    return PathLoss(
+        cut_percent=cut_percent,
+        loss=_sum(loss for loss, _ in parts),
+        is_measured=None not in (report.tunnels, *rates),
+        is_total=cut_percent >= 100 or (bool(unlearned) and len(unlearned) == len(path.macs)),
+        why="; ".join(reasons),
+    )
 
 
 def _unlearned(facts: HostFacts, path: Path) -> Iterator[tuple[Loss, str]]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Port, Router
-from ovenbird.plan.gateways.dead_next_hops import HopKey, shared_hops, workload_hops
+from ovenbird.plan.gateways.dead_next_hops import Alternatives, HopKey, alternatives, shared_hops, workload_hops
 from ovenbird.plan.gateways.failback import DEFAULT_DELAY_S, Failback
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import probed_next_hops
@@ -55,6 +55,7 @@ class Ports:
     """Next hop of an ECMP route in an external network -> the name of its measurement."""
     workload_hops: Mapping[HopKey, str] = field(default_factory=dict)
     """Next hop of an ECMP route that is a workload -> its port."""
+    alternatives: Alternatives = field(default_factory=dict)
 
 
 def read_ports(inventory: InventoryView, foreign: Mapping[str, ForeignPort], *, manages_foreign: bool) -> Ports:
@@ -80,6 +81,7 @@ def read_ports(inventory: InventoryView, foreign: Mapping[str, ForeignPort], *, 
         requirements=_shared_requirements(own_requirements, groups),
         external_hops=shared_hops(inventory),
         workload_hops=workload_hops(inventory),
+        alternatives=alternatives(inventory),
     )
 
 

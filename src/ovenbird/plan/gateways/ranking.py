@@ -96,8 +96,10 @@ class Ranking:
         }
 
 
-def rank(before: Ranking, snapshot: Snapshot, gateways: Gateways, now_s: float) -> Ranking:
-    """Return the ranking after these reports. `now_s` is monotonic."""
+def rank(
+    before: Ranking, snapshot: Snapshot, gateways: Gateways, preferred: Mapping[str, str], now_s: float
+) -> Ranking:
+    """Return the ranking after these reports. `preferred` has the declared ports' preferred gateways."""
     policy = HealthPolicy(hold_down=HoldDown.of(snapshot.cluster.gateways))
     requirements = snapshot.ports.requirements
     distinct_needs = dict.fromkeys(requirements.values())
@@ -106,7 +108,7 @@ def rank(before: Ranking, snapshot: Snapshot, gateways: Gateways, now_s: float) 
     losses = _compare_losses(before.losses, snapshot, measured, checks, gateways, now_s)
 
     faults = _faults(requirements, checks, losses)
-    ip_paths = rank_ip_paths(before.ip_paths, snapshot, gateways, faults, now_s)
+    ip_paths = rank_ip_paths(before.ip_paths, snapshot, gateways, faults, preferred, now_s)
 
     recheck_s = math.inf
     if health.is_waiting(checks, now_s, policy):
@@ -131,12 +133,13 @@ def _with_ip_verdicts(ranking: Ranking, ports: Ports) -> Ranking:
     if not ranking.ip_paths.verdicts:
         return ranking
     unhealthy, faults, reasons = dict(ranking.unhealthy), dict(ranking.faults), dict(ranking.reasons)
+    blocked = {(verdict.gateway, verdict.next_hop) for verdict in ranking.ip_paths.verdicts if not verdict.has_traffic}
     for port, verdict in ranking.ip_paths.by_port(ports):
         gateway = verdict.gateway
         unhealthy[port] = unhealthy.get(port, frozenset()) | {gateway}
-        known = faults.get(port, {})
-        if verdict.fault > known.get(gateway, Fault.NONE):
-            faults[port] = {**known, gateway: verdict.fault}
+        is_total = all((gateway, next_hop) in blocked for next_hop in ports.requirements[port].next_hops)
+        known, fault = faults.get(port, {}), Fault.NO_TRAFFIC if is_total else Fault.DEAD_FAMILY
+        faults[port] = {**known, gateway: max(fault, known.get(gateway, Fault.NONE))}
         for physnet in ports.requirements[port].physnets:
             reasons.setdefault((gateway, physnet), verdict.why)
     return replace(ranking, unhealthy=unhealthy, faults=faults, reasons=reasons)
@@ -175,7 +178,8 @@ def _faults(
 
 def _fault_of_checks(need: Requirements, failed_checks: Collection[str]) -> Fault:
     """Return the worst fault that these checks show. A failed ovn-controller is none: its flows keep working."""
-    by_weight = (Fault.CUT_OFF, Fault.DEAD_NEXT_HOP, Fault.DEAD_ROUTE, Fault.NONE)
+    of_next_hops = Fault.DEAD_NEXT_HOP if need.next_hops.issubset(failed_checks) else Fault.DEAD_FAMILY
+    by_weight = (Fault.CUT_OFF, of_next_hops, Fault.DEAD_ROUTE, Fault.NONE)
     return max((by_weight[need.weight(check)] for check in failed_checks), default=Fault.NONE)
 
 
@@ -215,12 +219,15 @@ def _compare_losses(
         return replace(before, cuts=cuts)
 
     hold_down = HoldDown.of(snapshot.cluster.gateways)
-    is_first = before.cuts.up is None
+    is_first, moves_on_loss = before.cuts.up is None, snapshot.cluster.gateways.move_on_loss
     live = [gateway for gateway in measured if gateway.name not in gateways.dead]
     ports = {}
     for port, path in paths(snapshot).items():
         known = before.ports.get(port, PortLoss())
-        loss = {name: path_loss(name, path, reporting, cuts.confirmed) for name in path.gateways & reporting.keys()}
+        loss = {
+            name: path_loss(name, path, reporting, cuts.confirmed, counts_partial=moves_on_loss)
+            for name in path.gateways & reporting.keys()
+        }
         usable = _with_mildest_faults(live, path, checks)
         needs_drained = all(_has_failed(name, loss, known) for name in usable - gateways.drained)
         if not needs_drained:
@@ -260,10 +267,12 @@ def _has_failed(gateway: str, losses: Mapping[str, PathLoss], before: PortLoss) 
     # This lasts until it has recovered. A loss near the threshold would otherwise move the router back and forth.
     if before.needs_drained and gateway in before.comparison.avoided:
         return True
-    return gateway in losses and _fault_of_loss(losses[gateway]) is Fault.HEAVY_LOSS
+    return gateway in losses and _fault_of_loss(losses[gateway]) >= Fault.HEAVY_LOSS
 
 
 def _fault_of_loss(loss: PathLoss) -> Fault:
+    if loss.is_total:
+        return Fault.NO_TRAFFIC
     return Fault.HEAVY_LOSS if loss.cut_percent or loss.percent >= HEAVY_PERCENT else Fault.SLIGHT_LOSS
 
 

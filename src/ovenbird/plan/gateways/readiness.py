@@ -162,11 +162,13 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
 
     reported = {host.name: snapshot.reports[host.name].facts for host in hosts if host.name in snapshot.reports}
     shutting_down = {name for name, facts in reported.items() if facts.leaving}
+    chassis = chassis_states(snapshot)
     return state, Gateways(
         drained=snapshot.drained | shutting_down,
         healthy_since_s=state.healthy_since_s,
         dead=dead,
-        seen_by=seen_by(chassis_states(snapshot)),
+        seen_by=seen_by(chassis),
+        missed_by=seen_by(chassis, as_up=False),
         weights={host.name: host.weight for host in hosts},
         zones={host.name: host.zone for host in hosts if host.zone},
         lost=state.lost - without_management(snapshot),

@@ -16,13 +16,23 @@ from ovenbird.model.replies import Outage
 from ovenbird.model.reports.facts import ClaimReport, ClaimState
 from ovenbird.plan.gateway_host.next_hops import REPORT_FOR_S
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.health import BRIDGE, FLOWS, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, TUNNELS, UPLINK
+from ovenbird.plan.gateways.health import (
+    BRIDGE,
+    FLOWS,
+    IP_PROBES,
+    NEXT_HOP,
+    OVN_CONTROLLER,
+    OVS_VSWITCHD,
+    TUNNELS,
+    UPLINK,
+)
 
 PREEMPTED = "preempted"
 PARTITION = "partition"
 RESUMED = "resumed"
 """The cause of a record without a change of gateway: OVN released the router when its gateway lost its last peer."""
 BY_BFD = frozenset({Cause.FAILOVER.value, Cause.UNPAIRED.value})
+BY_CHECKS = frozenset({Cause.UNFIT.value, Cause.TRIAL.value})
 NEW_CONNECTIONS = "new connections"
 """While ovs-vswitchd is down, the kernel keeps forwarding cached flows.
 
@@ -30,7 +40,7 @@ Only packets that need an upcall are affected.
 """
 NEAR_MS = 15_000
 """A claim further than this from the change seen in SB belongs to another change. The margin allows for clock skew."""
-DETECTION_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650, FLOWS: 600, TUNNELS: 650}
+DETECTION_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650, FLOWS: 600, TUNNELS: 650, IP_PROBES: 3000}
 """Time for an agent to detect a failure (its retries) and report it (about 50 ms). Other checks cause no outage."""
 
 
@@ -181,7 +191,7 @@ def _until_claim(seen: FailoverEvidence, claim: ClaimReport, taken_ms: int) -> t
             f"{seen.detect_ms} ms"
         )
         return seen.detect_ms, seen.detect_ms + down_ms, why
-    if seen.cause == Cause.UNFIT.value and seen.bad is not None and seen.bad[0] != OVN_CONTROLLER:
+    if seen.cause in BY_CHECKS and seen.bad is not None and seen.bad[0] != OVN_CONTROLLER:
         what, reported_ms = seen.bad
         noticed_ms = next((ms for name, ms in DETECTION_MS.items() if what.startswith(name)), 0)
         why = (
@@ -189,6 +199,8 @@ def _until_claim(seen: FailoverEvidence, claim: ClaimReport, taken_ms: int) -> t
             "detection"
         )
         return noticed_ms + reported_ms, noticed_ms + reported_ms, why
+    if seen.cause == Cause.UNFIT.value and seen.bad is None:
+        return None, None, f"{seen.before} had been losing packets for an unknown time"
     if seen.released_ms is not None and _is_near(seen.released_ms, taken_ms):
         after_ms = taken_ms - seen.released_ms
         offset = f"{after_ms} ms before" if after_ms >= 0 else f"{-after_ms} ms after"

@@ -66,7 +66,7 @@ _MEASURED = {"settled_ms": "time until the router has left", "path_outage_ms": "
 SLOW = """\
 Measured by `REPEAT=5 scripts/drills DRILL...`. The lossy uplink drops 20 % of the frames that the gateway sends, and
 the lossy underlay link 10 % in each direction. Most packets still pass, so these drills measure how long the router
-stays on the gateway."""
+stays on the gateway. They turn on `gateways.move_on_loss`."""
 DATA_PLANE = """\
 Measured by the [drill commands](../how-to/run-drills.md#update-the-published-benchmarks).
 TCP and Return are those of the worst run. **Detection**

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 MIN_RUNS_FOR_MEDIAN = 3
@@ -76,3 +76,11 @@ def escaped(text: str) -> str:
     """Return the text on one line, with Markdown and HTML characters escaped."""
     plain = " ".join(text.split())
     return "".join(f"\\{each}" if each in "\\`*_|<>[]" else each for each in plain)
+
+
+def outage_range(outages_ms: Collection[int]) -> str:
+    """Return the shortest and the longest outage in seconds."""
+    if not any(outages_ms):
+        return "none" if outages_ms else "-"
+    ends = dict.fromkeys(f"{round(outage_ms / 1000, 1):g}" for outage_ms in (min(outages_ms), max(outages_ms)))
+    return f"{' to '.join(ends)} s"

@@ -92,6 +92,7 @@ _lossy = partial(
         settles_s=LOSSY_S,
         return_outage_ms=2500.0,
     ),
+    moves_on_loss=True,
 )
 _hung = partial(Drill, expect=Expect(), needs=PAIR, announced=PEER_LOST)
 _edge_router = partial(

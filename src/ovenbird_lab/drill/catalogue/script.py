@@ -129,6 +129,8 @@ class Drill:
     """How long two gateways may answer ARP for the same address, if that is longer than the default."""
     is_idle: bool = False
     """Whether the testbed is only a router without networks or workloads, pinged from the upstream host."""
+    moves_on_loss: bool = False
+    """Whether the cluster has `gateways.move_on_loss` during the run."""
     is_safe_live: bool = False
     """Whether an operator may run it on a live cluster."""
     has_baseline: bool = False

@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
+from ovenbird_lab.drill.run.cluster_settings import configure
 from ovenbird_lab.drill.run.lab_api import LabApi
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, Workload
@@ -109,19 +109,6 @@ class LabCluster:
         text = "---\n".join(json.dumps(each) + "\n" for each in documents)
         self.api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}]})
 
-    def configure(self, **fields: object) -> None:
-        """Change fields of the Cluster object, and wait until every agent has restarted with them."""
-        (cluster,) = self.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
-        current = {"connection_replication": "planned"} | cluster["spec"]
-        if current | fields != current:
-            before = self._agent_starts()
-            self.apply(document("Cluster", cluster["name"], cluster["spec"] | fields))
-            wait_until("the agents have restarted", lambda: all(map(int.__gt__, self._agent_starts(), before)))
-
-    def _agent_starts(self) -> list[int]:
-        logs = (node.disk("/var/log/ovenbird/agent.log") for node in self.lab.nodes.values())
-        return [log.read_text("utf-8").count(AGENT_STARTED) for log in logs]
-
     def wait_handed_over(self) -> None:
         """Wait until the old gateway of a move has stopped forwarding."""
         query = json.dumps(["Ovenbird", {"op": "select", "table": "Handover", "where": [], "columns": ["held"]}])
@@ -141,7 +128,7 @@ class Site(LabCluster):
 
     def set_replication(self, mode: str) -> None:
         """Change the cluster's `connection_replication`, and wait until it is in effect."""
-        self.configure(connection_replication=mode)
+        configure(self.lab, connection_replication=mode)
         self.wait_healthy()
 
     def wait_healthy(self) -> None:

@@ -13,7 +13,8 @@ TITLE = """\
 
 **If any gateway can carry a router's IP traffic, one does.** This page shows that promise measured on every uplink and
 layout, and the three cases in which OVN cannot keep it. [Gateway failover](explanation/failover.md) explains the
-mechanisms. To reproduce the page, run this as root. It takes about eight minutes for each of the twelve labs:
+mechanisms, and [Ordinary events](#ordinary-events) shows that they cost nothing while no gateway is broken.
+To reproduce the failures, run this as root. It takes about eight minutes for each of the twelve labs:
 
 ```sh
 ovenbird drill guarantees --into results    # or one lab: ovenbird drill guarantees bgp-three
@@ -65,8 +66,8 @@ _BY_BFD = tuple(router for router in table.ROUTERS if router != GATEWAY_ROUTER)
 _LIMITS = (table.PINNED, table.WORKLOADS, table.PAIR)
 
 
-def markdown(cells: Collection[Cell]) -> str:
-    """Return the page."""
+def markdown(cells: Collection[Cell], ordinary: str = "") -> str:
+    """Return the page. `ordinary` is the section on ordinary events."""
     cells = sorted(cells, key=lambda cell: (table.HOSTS.index(cell.case.layout.hosts), cell.case.name))
     failed = [
         f"- `{cell.case.name}`: {tables.escaped(text)}." for cell in cells if (text := "; ".join(cell.failures()))
@@ -81,7 +82,7 @@ def markdown(cells: Collection[Cell]) -> str:
         parts.append(tables.section("Cells that failed", "\n".join(failed)))
     machines = "\n".join(f"- Measured on {tables.escaped(text)}." for text in sorted({cell.machine for cell in cells}))
     parts.append(tables.section("Method", METHOD, machines))
-    return "\n".join(parts)
+    return "\n".join([*parts, ordinary] if ordinary else parts)
 
 
 def _rows(cells: Sequence[Cell]) -> Iterator[list[str]]:
@@ -128,10 +129,7 @@ def _outage(cells: Iterable[Cell], routers: Collection[str]) -> str:
             return _no_failover(cell, routers)
         if outages_ms:
             worst_ms.append(max(outage_ms or 0 for outage_ms in outages_ms))
-    if not any(worst_ms):
-        return "none" if worst_ms else "-"
-    ends = dict.fromkeys(f"{round(outage_ms / 1000, 1):g}" for outage_ms in (min(worst_ms), max(worst_ms)))
-    return f"{' to '.join(ends)} s"
+    return tables.outage_range(worst_ms)
 
 
 def _no_failover(cell: Cell, routers: Collection[str]) -> str:

@@ -5,46 +5,71 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
+from typing import TypeVar
 
 from ovenbird.model.errors import UserError
 from ovenbird.process.atomic_file import write_atomically
+from ovenbird_lab.drill.guarantees.ordinary import table as ordinary
+from ovenbird_lab.drill.guarantees.ordinary.page import section
 from ovenbird_lab.drill.guarantees.page import markdown
 from ovenbird_lab.drill.guarantees.table import Case, Cell, Impact, Layout
 
-RESULTS, PAGE = "guarantees.jsonl", "what-survives-what.md"
+RESULTS, ORDINARY_RESULTS, PAGE = "guarantees.jsonl", "ordinary-events.jsonl", "what-survives-what.md"
+T = TypeVar("T", Cell, ordinary.Cell)
 
 
 def read_cells(folder: Path) -> list[Cell]:
-    """Return the cells that are stored in a folder. Raises `UserError`."""
-    file = folder / RESULTS
+    """Return the cells of failures that are stored in a folder. Raises `UserError`."""
+    return _read(folder / RESULTS, _cell)
+
+
+def page_of(folder: Path) -> str:
+    """Return the page for the results that are stored in a folder. Raises `UserError`."""
+    events = _read(folder / ORDINARY_RESULTS, _ordinary_cell)
+    return markdown(read_cells(folder), section(events) if events else "")
+
+
+def _read(file: Path, parse: Callable[[str], T]) -> list[T]:
     lines = file.read_text(encoding="utf-8-sig", errors="replace").splitlines() if file.exists() else []
     cells = []
     for number, line in enumerate(lines, 1):
         try:
             if line.strip():
-                cells.append(_cell(line))
+                cells.append(parse(line))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             message, hint = f"line {number} of {file} is not a result", "delete the line, and measure that cell again"
             raise UserError(message, code="bad_figures", subject=str(file), evidence=str(error), hint=hint) from error
     return cells
 
 
-def publish(cells: Iterable[Cell], folder: Path) -> Path:
+def publish(cells: Collection[Cell | ordinary.Cell], folder: Path) -> Path:
     """Replace these cells in a folder's results, and return the page that is generated from all of them."""
     folder.mkdir(parents=True, exist_ok=True)
     lock = os.open(folder, os.O_RDONLY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)  # several labs may run side by side
-        merged = {cell.case.name: cell for cell in (*read_cells(folder), *cells)}
-        lines = (json.dumps(asdict(merged[name]), separators=(",", ":")) + "\n" for name in sorted(merged))
-        write_atomically(folder / RESULTS, "".join(lines))
-        write_atomically(folder / PAGE, markdown(merged.values()))
+        _merge(folder / RESULTS, _cell, [cell for cell in cells if isinstance(cell, Cell)])
+        _merge(folder / ORDINARY_RESULTS, _ordinary_cell, [cell for cell in cells if isinstance(cell, ordinary.Cell)])
+        write_atomically(folder / PAGE, page_of(folder))
     finally:
         os.close(lock)
     return folder / PAGE
+
+
+def _merge(file: Path, parse: Callable[[str], T], cells: Collection[T]) -> None:
+    if cells:
+        merged = {cell.case.name: cell for cell in (*_read(file, parse), *cells)}
+        lines = (json.dumps(asdict(merged[name]), separators=(",", ":")) + "\n" for name in sorted(merged))
+        write_atomically(file, "".join(lines))
+
+
+def _ordinary_cell(line: str) -> ordinary.Cell:
+    stored = json.loads(line)
+    runs = {side: ordinary.Measurement(**stored[side]) for side in ("ours", "stock")}
+    return ordinary.Cell(**stored | runs | {"case": ordinary.Case(**stored["case"])})
 
 
 def _cell(line: str) -> Cell:

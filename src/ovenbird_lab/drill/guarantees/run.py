@@ -62,7 +62,7 @@ def run_case(site: Site, case: Case) -> list[Cell]:
     cells = []
     for window in windows:
         routers = _impacts(records, window, opened)
-        cell = Cell(case=window.case, routers=routers, status_error=window.status_error, machine=_machine())
+        cell = Cell(case=window.case, routers=routers, status_error=window.status_error, machine=environment.summary())
         cells.append(replace(cell, was_refused=len(windows) == 1, is_limit_reported=is_limit_reported))
         opened = window.survived
     return cells
@@ -174,12 +174,6 @@ def _impacts(records: Sequence[Record], window: _Window, opened: Mapping[str, in
             survived=min(connections, window.survived.get(router, 0)),
         )
     return impacts
-
-
-def _machine() -> str:
-    machine, versions = environment.machine(), environment.versions()
-    software = f"OVN {versions['ovn']}, Open vSwitch {versions['openvswitch']} and the {machine['datapath']} datapath"
-    return f"{time.strftime('%F', time.gmtime())} with {software}, on {machine['processors']} shared cores"
 
 
 def _router(stream: str) -> str:

@@ -16,6 +16,7 @@ from ovenbird_lab.drill.guarantees.table import Layout
 from ovenbird_lab.drill.guarantees.testbed import BYSTANDER, Testbed
 from ovenbird_lab.drill.load.testbed import attach, wait_attached
 from ovenbird_lab.drill.report import environment
+from ovenbird_lab.drill.run.cluster_settings import configure
 from ovenbird_lab.lab.faults import Drain, Fault, IpDrop, LinkDown, Partition, PowerOff
 from ovenbird_lab.lab.faults.network import SwitchOutage
 from ovenbird_lab.lab.lab import Lab, remove
@@ -44,7 +45,7 @@ class Site(LabCluster):
         """Create the routers and workloads in a new lab."""
         testbed = self.testbed
         self._wait_healthy()
-        self.configure(connection_replication="continuous", manage_foreign_routers=True)
+        configure(self.lab, connection_replication="continuous", manage_foreign_routers=True)
         self._wait_healthy()
         documents = list(testbed.documents())
         self.apply(*documents)

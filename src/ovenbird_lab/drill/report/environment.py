@@ -9,6 +9,7 @@ import os
 import platform
 import re
 import subprocess
+import time
 from pathlib import Path
 
 from ovenbird import __version__
@@ -41,6 +42,13 @@ def machine() -> dict[str, str]:
         "memory": _memory(_field("/proc/meminfo", "MemTotal")),
         "system": _release(),
     }
+
+
+def summary() -> str:
+    """Return today's date, the software and the number of cores, for a published result."""
+    facts, found = machine(), versions()
+    software = f"OVN {found['ovn']}, Open vSwitch {found['openvswitch']} and the {facts['datapath']} datapath"
+    return f"{time.strftime('%F', time.gmtime())} with {software}, on {facts['processors']} shared cores"
 
 
 def _version_of(*argv: str) -> str:

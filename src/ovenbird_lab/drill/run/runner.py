@@ -29,6 +29,7 @@ from ovenbird_lab.drill.record.databases import commits
 from ovenbird_lab.drill.record.record import LOAD_STARTED, LOAD_STOPPED, Final, Meta, RunRecord
 from ovenbird_lab.drill.record.streams import split_forbidden
 from ovenbird_lab.drill.run.baseline import Baseline
+from ovenbird_lab.drill.run.cluster_settings import moving_on_loss
 from ovenbird_lab.drill.run.final import collect_final
 from ovenbird_lab.drill.run.phases import Phases
 from ovenbird_lab.drill.run.script_run import Progress, ScriptRun
@@ -69,8 +70,11 @@ async def run(
     stock = Baseline(lab, same_timers=same_timers) if baseline else None
     own = setup or Setup(lab, progress)
     try:
-        with cpu_priority.low_priority():
-            record = await _run_on_testbed(own, drill, chosen, stock, progress)
+        async with _RunResources() as stack:
+            if drill.moves_on_loss and not baseline:
+                await asyncio.to_thread(stack.enter_context, moving_on_loss(lab))
+            with cpu_priority.low_priority():
+                record = await _run_on_testbed(own, drill, chosen, stock, progress)
         if setup is None:
             record = replace(record, final=replace(record.final, residue=await own.close()))
         return record

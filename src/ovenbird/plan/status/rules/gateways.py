@@ -76,7 +76,10 @@ def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
         if facts.yielded:
             hint = "It returns automatically once a controller has moved them"
             yield degraded("gateway.yielded", name, f"gateway {name} keeps BFD down: {facts.yielded}", Note(hint))
-        hint = f"On {name}, run `ip -s link`, and check the cables, and the errors and MTU of its switch ports"
+        hint = (
+            f"On {name}, run `ip -s link`, and check the cables, and the load, errors and MTU of its switch ports. If "
+            f"the link is faulty and not merely full, run `ovenbird gateway drain {name}`"
+        )
         own = [tunnel_loss(name, facts, _own_tunnels(name, gateways))]
         for physnet in facts.fitness.loss.uplinks:
             # Loss of probes that no other gateway contradicts may be the upstream router's policing.

@@ -3,21 +3,21 @@
 import pytest
 
 from ovenbird.model.reports.facts import BfdReport, HostFacts
-from ovenbird.plan.gateways.new_sessions import NewSessions, observe
 from ovenbird.plan.gateways.partition import PairFault, Partition, allowed_members
+from ovenbird.plan.gateways.sessions import Sessions, observe
 from ovenbird.plan.gateways.snapshot import Report
 
 
 def is_up_after(*history):
     """Return what counts about n1's session with g2, after reports with these times and states of it."""
-    state = NewSessions()
+    state = Sessions()
     for now_s, reported in history:
         sessions = (
             BfdReport(chassis="g1", state="down"),
             *([BfdReport(chassis="g2", state=reported)] * bool(reported)),
         )
         report = Report(facts=HostFacts(bfd=sessions), boot_id="", physnets=frozenset(), age_s=0, heartbeat_age_s=0)
-        state, reports = observe(state, {"n1": report}, now_s)
+        state, reports = observe(state, {"n1": report}, now_s, 0.3)
         assert reports["n1"].facts.bfd_up["g1"] is False
     return reports["n1"].facts.bfd_up["g2"]
 
