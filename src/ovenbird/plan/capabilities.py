@@ -39,6 +39,11 @@ class Capabilities:
         return self.is_at_least("23.09")
 
     @property
+    def arp_proxy_answers_localnet(self) -> bool:
+        """Whether `arp_proxy` makes all hosts answer ARP on a VLAN. 26.03.2 has the fix, but the same schema."""
+        return self.is_at_least("23.09") and not is_older(NB_SCHEMAS["26.03"], self.nb_schema)
+
+    @property
     def answers_edns(self) -> bool:
         """Whether internal DNS answers queries with EDNS. 23.03.3 does too, but 23.03.1 has the same schema."""
         return self.is_at_least("24.03")

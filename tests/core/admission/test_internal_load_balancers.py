@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from ipaddress import ip_address
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, refused
+from tests.core.admission.test_admission import BASE, applied, ask, refused
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT
 
-from ovenbird.model.errors import Refused
+from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import admit_delete
+from ovenbird.plan.admission.review.concerns import Site
+from ovenbird.plan.admission.review.rules import stored_concerns
+from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.dirty import dirty
@@ -82,6 +86,37 @@ def test_limits_of_external_load_balancers_do_not_apply() -> None:
     assert applied(*SITE, balancer(), distributed, udp).get(DB)
     assert applied(*SITE, distributed, balancer()).get(DB)
     assert applied(BASE, INNER, DATA.replace("r1", "inner"), ONE, balancer(target="one")).get(DB)
+
+
+RACK = "{kind: Network, name: rack, spec: {cidr: 10.0.3.0/24, router: r1, physnet: ext, vlan: 201}}"
+
+
+@pytest.mark.parametrize(
+    ("stored", "request_text"),
+    [
+        ((RACK,), balancer(network="rack")),
+        ((RACK.replace(", physnet: ext, vlan: 201", ""), balancer(network="rack")), RACK),
+    ],
+)
+def test_new_address_in_a_vlan_is_refused_where_arp_proxy_does_harm(stored: tuple[str, ...], request_text: str) -> None:
+    base = applied(*SITE, *stored)
+    with pytest.raises(UserError) as caught:
+        ask(base, request_text, here=Capabilities("7.11.0"))
+    assert ["cannot reach an address in their own VLAN" in problem.message for problem in caught.value.problems] == [
+        True
+    ]
+    assert "with OVN 23.06 to 26.03" in ask(base, request_text).warnings[0].message
+
+
+@pytest.mark.parametrize(
+    ("schema", "has_proxy"), [("7.0.0", True), ("7.11.0", False), ("7.18.0", False), ("7.19.0", True)]
+)
+def test_stored_address_in_a_vlan_does_no_harm_and_is_reported(schema: str, has_proxy: bool) -> None:
+    stored, here = applied(*SITE, RACK, balancer(network="rack")), Capabilities(schema)
+    rows = compile_object(Key("Network", "rack"), stored, replace(CONTEXT, capabilities=here))
+    assert any("arp_proxy" in row.columns.get("options", {}) for row in rows) == has_proxy
+    assert "vlan.load_balancer" in [concern.rule for concern in stored_concerns(Site(view=stored, capabilities=here))]
+    assert ask(stored, balancer(network="rack", target="one"), here=here).changes
 
 
 def test_its_network_cannot_be_deleted() -> None:

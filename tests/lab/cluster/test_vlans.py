@@ -16,6 +16,7 @@ from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping, ping_out
 from tests.lab.guest_events import shell
 from tests.waiting import eventually_sync
 
+from ovenbird.model.errors import UserError
 from ovenbird.plan.chassis.controller_settings import chassis_mac
 from ovenbird_lab.lab.faults import Kill, Partition
 from ovenbird_lab.lab.node import Workload
@@ -278,6 +279,22 @@ def physical_machine(site: Site) -> Iterator[Workload]:
         yield site.outside.workload("machine")
     finally:
         shell(site.outside, "ovs-vsctl del-port machine; ip link del machine; ip netns del machine")
+
+
+def test_load_balancer_makes_no_further_host_answer_arp(racks: Site) -> None:
+    """It is refused with the releases in which it would."""
+    listener = "ports: [{port: 80, targets: [{port: rack-web2}]}]"
+    balancer = f"{{kind: LoadBalancer, name: inner, spec: {{network: rack-web, {listener}}}}}"
+    with physical_machine(racks) as machine, contextlib.ExitStack() as stack:
+        eventually_sync(lambda: ping(machine, WEB1), within_s=20)
+        try:
+            racks.apply(balancer)
+            stack.callback(racks.delete, ("LoadBalancer", "inner"))
+        except UserError as error:
+            assert ["in their own VLAN" in problem.message for problem in error.problems] == [True]
+        assert racks.cli("wait").status == 0
+        replies = machine.run(["arping", "-b", "-c3", "-w4", "-I", "eth0", WEB1]).stdout
+        assert "Received 3 response" in replies, replies
 
 
 def test_one_host_routes_for_a_physical_machine_and_another_takes_over(racks: Site, breakable: Site) -> None:

@@ -247,6 +247,7 @@ def _attachment_rows(
     if spec.cidr6:
         addresses.append(f"{router_address6(spec.cidr6)}/{PREFIX_LEN}")
     mtu = internal_gateway_mtu(spec, router_spec, context)
+    is_proxy_harmful = spec.physnet is not None and context.capabilities.arp_proxy_answers_localnet
     return [
         NbRow(
             "Logical_Router_Port",
@@ -270,7 +271,7 @@ def _attachment_rows(
                 "name": peer,
                 "type": "router",
                 "addresses": frozenset(("router",)),
-                "options": {"router-port": port, **_arp_proxy(declared, inventory)},
+                "options": {"router-port": port, **({} if is_proxy_harmful else _arp_proxy(declared, inventory))},
                 "external_ids": owner,
             },
             declared.key,

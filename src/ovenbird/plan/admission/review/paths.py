@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
-from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.objects.gateway_ports import has_edge_routers
@@ -24,6 +24,25 @@ def physical_machines(declared: Declared, site: Site) -> Iterator[Concern]:
             places=(FieldRef(declared.key, ("router",)), FieldRef(Key("Router", spec.router), ("external",))),
             hint="for such machines, give the router an external network and the mode active-standby or shared",
         )
+
+
+def balancer_in_vlan(declared: Declared, site: Site) -> Iterator[Concern]:
+    """Refuse a load balancer's address in a VLAN network, where OVN cannot answer ARP for it without harm."""
+    spec = declared.spec
+    network = site.view.spec(Network, spec.network) if isinstance(spec, LoadBalancer) else None
+    if not isinstance(spec, LoadBalancer) or network is None or network.physnet is None:
+        return
+    is_affected = site.capabilities.arp_proxy_answers_localnet
+    when = "with this version of OVN" if is_affected else "with OVN 23.06 to 26.03"
+    yield Concern(
+        rule="vlan.load_balancer",
+        message=f"the workloads of Network/{spec.network} cannot reach an address in their own VLAN {when}: to answer "
+        "ARP for it, every host would have to answer for every workload, which misleads the switches",
+        places=(FieldRef(declared.key, ("network",)), FieldRef(Key("Network", spec.network), ("physnet",))),
+        hint=f"give the load balancer an address in a network of Router/{network.router} that has no 'physnet'; its "
+        "targets and clients can stay in the VLAN",
+        is_refused=is_affected,
+    )
 
 
 def stateless_path_mtu(declared: Declared, site: Site) -> Iterator[Concern]:

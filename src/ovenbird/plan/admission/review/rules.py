@@ -17,6 +17,7 @@ from ovenbird.plan.admission.review.dns import domain_concerns
 from ovenbird.plan.admission.review.host_networks import address_of_host, network_of_hosts
 from ovenbird.plan.admission.review.ignored_fields import ignored_fields
 from ovenbird.plan.admission.review.paths import (
+    balancer_in_vlan,
     migration_without_tls,
     network_path_mtu,
     physical_machines,
@@ -46,7 +47,7 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
     "Router": (ignored_fields, route_concerns, address_of_host),
     "Port": (ignored_settings, differing_holders, migration_without_tls, address_of_host),
     "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu, address_of_host),
-    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host),
+    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host, balancer_in_vlan),
 }
 """The rules for each kind."""
 
