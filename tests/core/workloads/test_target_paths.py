@@ -64,10 +64,19 @@ def test_only_the_isolated_host_is_avoided(host: str, active: str, is_off: bool)
     assert site.wait(CONFIRM_S / 2).avoided(active) == {host}
 
 
-def test_isolated_gateway_that_stays_active_is_believed_only_while_it_is_running() -> None:
+def test_isolated_gateway_that_stays_active_is_no_witness_and_others_judge_it_only_if_it_is_off() -> None:
     running, off = Site().report(), Site().report()
-    assert running.report(running.isolating("g1")).wait(CONFIRM_S).avoided("g1") == {"g2", "n1", "n2"}
+    assert running.report(running.isolating("g1")).wait(CONFIRM_S).avoided("g1") == set()
     assert off.report(off.isolating("g1"), without=["g1"]).wait(CONFIRM_S).avoided("g1") == {"g1"}
+
+
+@pytest.mark.parametrize("active", ["g1", ANY_GATEWAY])
+def test_gateways_whose_rack_is_cut_off_exclude_nothing_at_the_start_or_the_end(active: str) -> None:
+    site = Site(computes=("n1", "n2", "n3")).report()
+    cuts = [{gateway, host} for host in ("n1", "n2", "n3") for gateway in GATEWAYS]
+    for count, duration_s in ((2, 0.3), (4, 0.3), (6, 8), (4, 1.5), (2, 1.5), (0, 20)):
+        assert not site.report(cuts[:count]).wait(duration_s).avoided(active)
+    assert site.report(site.isolating("n1")).wait(CONFIRM_S).avoided(active) == {"n1"}
 
 
 def test_host_returns_after_the_hold_down_which_an_outage_of_the_database_extends() -> None:

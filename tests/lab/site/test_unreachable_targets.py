@@ -165,10 +165,10 @@ def excluded_hosts(lab: Lab) -> list[str]:
     return sorted(event["subject"] for event in events if event["kind"] == "load_balancer.targets_lost")
 
 
-def backends(lab: Lab, port: int) -> int:
+def backends(lab: Lab, port: int, address: str = VIP) -> int:
     """Return the number of targets that OVN's flows choose from."""
     flows = lab.node("c1").run(["ovn-sbctl", "lflow-list", "blue"]).checked().stdout.splitlines()
-    (flow,) = (line for line in flows if "backends=" in line and VIP in line and f"== {port})" in line)
+    (flow,) = (line for line in flows if "backends=" in line and address in line and f"== {port})" in line)
     return flow.partition("backends=")[2].count(":80")
 
 
@@ -208,11 +208,12 @@ def test_target_returns_with_a_current_health_check_result(lab: Lab, servers: di
 
 
 @pytest.mark.usefixtures("servers")
-def test_internal_load_balancer_avoids_the_host_too(lab: Lab) -> None:
+def test_gateways_do_not_judge_the_targets_of_an_internal_load_balancer(lab: Lab) -> None:
     address, listener = "192.168.1.80", {"port": 80, "targets": [{"port": name} for name in HOSTS]}
     spec = {"network": "blue", "address": address, "health_check": {}, "ports": [listener]}
     cli(lab, "apply", "-f", "-", "--wait", given=json.dumps({"kind": "LoadBalancer", "name": "inner", "spec": spec}))
-    assert served_after(lab.node("g1").workload("g1"), unplug(lab, TUNNELS, "n1"), address) == {"g1", "g2"}
+    assert "n1" in served_after(lab.node("n1").workload("n1"), unplug(lab, TUNNELS, "n1"), address, for_s=20)
+    assert (backends(lab, 80), backends(lab, 80, address)) == (2, 3)
     cli(lab, "delete", "lb", "inner")
 
 
@@ -236,23 +237,12 @@ def test_gateway_without_bfd_relies_on_its_tunnel_probes(lab: Lab) -> None:
 
 
 @pytest.mark.usefixtures("servers")
-def test_listener_keeps_its_targets_if_the_only_gateway_reaches_none(lab: Lab) -> None:
+def test_only_gateway_that_reaches_no_host_excludes_nothing(lab: Lab) -> None:
     cli(lab, "apply", "-f", "-", "--wait", given=ROUTER.replace("count: 2", "count: 1"))
     try:
-        active, other = active_and_standby(lab)
-        listener = {"port": 82, "targets": [{"port": name, "target_port": 80} for name in (other, "n1")]}
-        spec = {"network": "public", "address": VIP, "health_check": {}, "ports": [listener]}
-        cli(
-            lab,
-            "apply",
-            "-f",
-            "-",
-            "--wait",
-            given=json.dumps({"kind": "LoadBalancer", "name": "remote", "spec": spec}),
-        )
-        assert served_after(lab.outside, unplug(lab, TUNNELS, active)) == {active}
-        assert (backends(lab, 80), backends(lab, 82)) == (1, 2)
-        cli(lab, "delete", "lb", "remote")
+        (active, _), before = active_and_standby(lab), excluded_hosts(lab)
+        assert active in served_after(lab.outside, unplug(lab, TUNNELS, active), for_s=20)
+        assert (backends(lab, 80), excluded_hosts(lab)) == (3, before)
     finally:
         heal(lab)
         cli(lab, "apply", "-f", "-", "--wait", given=ROUTER)

@@ -137,6 +137,8 @@ class UnreachableTargets:
         balancers = {key.name for port in suspects for key in balancers_of(Key("Port", port), inventory)}
         excluded, reasons = {}, {}
         for view in self._views(balancers, announced):
+            if view.is_internal:
+                continue  # its clients do not use the tunnels that the gateways report on
             origin = paths.origin(active_gateways.get(self._gateway_port(view)))
             path_of = {target.served_by: (origin, bound.get(target.served_by, "")) for target in view.targets}
             unreachable = {port for port, path in path_of.items() if path in paths.broken}
@@ -153,7 +155,7 @@ class UnreachableTargets:
     def _gateway_port(self, view: LoadBalancerView) -> str:
         """Return the gateway port at which a load balancer's traffic enters, or ""."""
         router = self._store.inventory.spec(Router, view.router)
-        return gateway_port_names(view.router, router)[0] if router and not view.is_internal else ""
+        return gateway_port_names(view.router, router)[0] if router else ""
 
     def _views(self, balancers: Iterable[str], announced: Mapping[str, str]) -> list[LoadBalancerView]:
         inventory, monitors = self._store.inventory, by_target(self._sb.service_monitors().values())

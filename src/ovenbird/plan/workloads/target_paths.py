@@ -7,6 +7,7 @@ missing heartbeat is no evidence. Times are from any monotonic clock.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
@@ -17,8 +18,10 @@ from ovenbird.model.reports.load_balancers import Exclusion, Listener
 
 CONFIRM_S = 1.0
 """How long a BFD session must be down. By then, a gateway that is cut off itself has lost its routers."""
+RETURN_S = 5.0
+"""After a chassis has been cut off, its sessions return within this time."""
 ANY_GATEWAY = ""
-"""The origin of the paths of a load balancer whose traffic does not enter at one gateway with a current report."""
+"""The origin of the paths of a load balancer whose active gateway has no current report."""
 
 Path = tuple[str, str]
 """(the gateway at which the traffic enters, or ANY_GATEWAY; the host of a target)"""
@@ -45,6 +48,8 @@ class _Peers:
     up: frozenset[str] = frozenset()
     bfd_down_since_s: Mapping[str, float] = field(default_factory=dict)
     silent: frozenset[str] = frozenset()
+    cut_off_s: float = -math.inf
+    """When it last could not reach most hosts, of which it is one itself."""
 
     def has_lost(self, peer: str, now_s: float) -> bool:
         return peer in self.silent or now_s - self.bfd_down_since_s.get(peer, now_s) >= CONFIRM_S
@@ -81,13 +86,12 @@ def observe(before: Paths, hosts: Hosts, now_s: float, hold_down_s: float) -> Pa
         connected = {name for name in current if peers[name].up}
         if connected:
             break
-    witnesses = connected or current
-    # A gateway that is cut off loses its routers, unless they have no other. It then serves only its own targets.
+    reached = _reached(connected or current, peers, hosts)
+    witnesses = {name for name in current if now_s - peers[name].cut_off_s >= RETURN_S}
     origins = current & hosts.gateways
 
-    reached = _reached(witnesses, peers, hosts)
     broken = dict(_broken(ANY_GATEWAY, witnesses, hosts.with_targets - reached, peers, now_s))
-    for gateway in origins:
+    for gateway in origins & witnesses:
         suspects = hosts.with_targets - _reached((gateway,), peers, hosts)
         broken.update(_broken(gateway, (gateway,), suspects, peers, now_s))
     held = {path: at_s for path, at_s in before.last_broken_s.items() if now_s - at_s < hold_down_s}
@@ -110,7 +114,9 @@ def _peers(name: str, before: _Peers, hosts: Hosts, now_s: float) -> _Peers:
     if facts.tunnels is not None and facts.tunnels.silent is not None:
         silent = frozenset(facts.tunnels.silent).intersection(hosts.answering) - bfd_up
         up = up.union(hosts.answering).difference(silent, bfd_down, (name,))
+    is_cut_off = len(silent.union(bfd_down)) > len(up) + 1
     return _Peers(
+        cut_off_s=now_s if is_cut_off else before.cut_off_s,
         established=established,
         up=up,
         bfd_down_since_s={peer: before.bfd_down_since_s.get(peer, now_s) for peer in bfd_down},
