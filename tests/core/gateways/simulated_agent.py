@@ -21,7 +21,7 @@ from ovenbird.plan.gateways import health
 
 FLOWS_S = 2.0
 """How long ovn-controller needs to install its flows after a boot."""
-RETRANSMIT_S = 2.0
+RETRANSMIT_S = 3.2
 """How long packets keep arriving after the outbound direction has failed."""
 PATH_AFTER = {sb.Step.TAKE_COPY: sb.Path.COPY, sb.Step.LEAVE_COPY: sb.Path.MEMBERS}
 OK, BAD = CheckResult(State.OK), CheckResult(State.BAD)

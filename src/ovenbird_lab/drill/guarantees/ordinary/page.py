@@ -23,8 +23,8 @@ router's workload pings a server behind the upstream router ten times a second, 
 longest run of lost pings of any service, and a range covers the cells, repetitions and periods of its row.
 
 Chance decides the outage after a pause of the tunnels, because BFD then sends only once a second. The same holds on a
-full link. These events are therefore measured four times in each run, and Ovenbird's median is compared with the
-longest outage of stock OVN. The BGP lab has a separate tunnel network.
+full link. These events are therefore measured at least four times in each run, and Ovenbird's median is compared with
+the longest outage of stock OVN. The BGP lab has a separate tunnel network.
 
 One router also has ECMP routes through two firewalls. These are the upstream routers, so one of them is really down
 when they fail over or reboot, and those rows leave out its connections. Ovenbird then

@@ -15,8 +15,8 @@ UPLINKS = PLAIN, BGP
 PLACEMENTS = ONE, BOTH = "one", "both"
 """The gateways that have routers."""
 MARGIN_MS = 300
-SAMPLES = 4
-"""Where chance decides the outage of stock OVN too, a run has this many pauses or periods."""
+PERIODS, PAUSES = 4, 6
+"""Where chance decides the outage of stock OVN too, a run has this many samples. Those of pauses spread over 2 s."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,11 +35,11 @@ class Event:
 
 
 def _congestion(name: str, title: str, uplinks: tuple[str, ...] = (PLAIN,)) -> Event:
-    return Event(name=name, title=title, lasts_s=22, periods=SAMPLES, uplinks=uplinks)
+    return Event(name=name, title=title, lasts_s=22, periods=PERIODS, uplinks=uplinks)
 
 
 def _underlay_pause(name: str, title: str) -> Event:
-    return Event(name=name, title=title, lasts_s=2, after_s=6, repeats=SAMPLES, uplinks=UPLINKS)
+    return Event(name=name, title=title, lasts_s=2, after_s=6, repeats=PAUSES, uplinks=UPLINKS)
 
 
 _EVENTS = (
