@@ -275,6 +275,31 @@ def test_next_hop_that_ignores_probes_but_forwards_is_not_given_up_quickly(has_a
     assert link.state() is State.BAD
 
 
+def ecmp_link(names, start_s):
+    link = Link(Prober(10))
+    link.prober.set_subjects({name: Subject(target=name, has_alternative=name.startswith("via")) for name in names})
+    link.prober.hear([Experience(silent=tuple(crc32(name.encode()) for name in names))])
+    link.run(10 + start_s)
+    return link
+
+
+@pytest.mark.parametrize("names", [("router", "via1", "via2"), ("router", "via1", "via2", "via3"), ("via1", "via2")])
+@pytest.mark.parametrize("start_s", [tenths / 10 for tenths in range(12)])
+def test_next_hops_of_an_ecmp_route_go_down_together_when_the_switch_pauses(names, start_s):
+    link = ecmp_link(names, start_s)
+    for _ in range(60):
+        link.step(nothing)
+        assert len(states := {link.state(name) for name in names if name != "router"}) == 1
+    assert states == {State.BAD}
+
+
+@pytest.mark.parametrize("dead", [{"via1"}, {"via2"}, {"router", "via1"}])
+def test_next_hop_of_an_ecmp_route_goes_down_alone_while_another_answers(dead):
+    link = ecmp_link(("router", "via1", "via2"), 0)
+    link.run(3, lambda probe: probe.name not in dead)
+    assert {name for name in ("via1", "via2") if link.state(name) is State.BAD} == dead - {"router"}
+
+
 def test_silence_at_another_gateway_is_verified_at_once_and_so_is_its_end():
     names = [f"{number:02}" for number in range(26)]
     link = gateway(names)

@@ -80,6 +80,10 @@ class NextHop(Generic[Address]):
         """Whether it has missed a probe, but is not down yet."""
         return self.state is State.OK and (self.missed > 0 or self.lost_full_size)
 
+    def fail(self) -> None:
+        """Count it as down, and probe it once more at once."""
+        self.state, self.answered, self.checks = State.BAD, 0, 1
+
     def follow(self, mac: str) -> None:
         """Probe the MAC address that OVN has learned. It stays for as long as it answers."""
         if mac != self.mac:

@@ -78,6 +78,8 @@ class Prober(Generic[Address]):
         self._sent_s: deque[float] = deque()
         self._full_size = LossWindow()
         self._witnesses: list[NextHop[Address]] = []
+        self._answered_s = -math.inf
+        """When the latest probe that got a reply was sent."""
         self._is_path_down = False
         self._path_probes = 0
         self._now_s = -math.inf
@@ -209,6 +211,7 @@ class Prober(Generic[Address]):
         return hop.state is State.OK and any(hop.key in peer.silent for peer in self._peers)
 
     def _reply(self, hop: NextHop[Address]) -> None:
+        self._answered_s = max(self._answered_s, hop.sent_s)
         if self._is_path_silent:
             self._end_outage(hop)
         self._witnesses = []
@@ -301,14 +304,26 @@ class Prober(Generic[Address]):
             # Until the witnesses have their results, a dead next hop looks like a dead path.
             if not all(witness.missed for witness in self._witnesses):
                 needed += FAILURE_THRESHOLD
-        if misses >= needed:
-            hop.state = State.BAD
-            hop.answered = 0
-            hop.checks = 1
+            self._fail_alternatives(misses)
+        if misses >= needed and not self._awaits_path(hop):
+            hop.fail()
             self._is_path_down = hop is self.sentinel and self._is_path_silent
         elif self._is_starved(hop, misses):
             # A gateway that a policer starves gets no reply that would end the gap, but it must slow down too.
             self._gaps_s.append(self._now_s)
+
+    def _awaits_path(self, hop: NextHop[Address]) -> bool:
+        """Return whether the silence of an ECMP route's next hop may be that of the whole path."""
+        has_path = self._answered_s > hop.silent_since_s
+        return hop.subject.has_alternative and hop is not self.sentinel and not has_path
+
+    def _fail_alternatives(self, sentinel_misses: int) -> None:
+        """Take the next hops of ECMP routes down together if the path is silent, so that all their routes stay."""
+        hops = [hop for hop in self.hops.values() if hop.subject.has_alternative and hop.state is State.OK]
+        is_due = self._is_path_silent and all(sentinel_misses >= self._misses_needed(hop) for hop in hops)
+        if is_due and self.sentinel not in hops:
+            for hop in hops:
+                hop.fail()
 
     def _is_starved(self, hop: NextHop[Address], misses: int) -> bool:
         """Return whether this miss of a silence suggests a policer."""
