@@ -105,7 +105,7 @@ def test_new_address_in_a_vlan_is_refused_where_arp_proxy_does_harm(stored: tupl
     assert ["cannot reach an address in their own VLAN" in problem.message for problem in caught.value.problems] == [
         True
     ]
-    assert "with OVN 23.06 to 26.03" in ask(base, request_text).warnings[0].message
+    assert "with OVN 23.09 to 26.03" in ask(base, request_text).warnings[0].message
 
 
 @pytest.mark.parametrize(

@@ -471,3 +471,11 @@ def test_single_miss_is_reported_to_the_other_gateways_only_briefly():
     assert link.prober.experience == Experience(missed_percent=25)
     link.follow("+++")
     assert link.prober.experience == Experience()
+
+
+def test_gateway_whose_path_is_down_reports_all_next_hops_as_silent():
+    names = [f"hop{number}" for number in range(5)]
+    link = Link(Prober(10), names)
+    link.run(10)
+    link.run(2, nothing)
+    assert set(link.prober.experience.silent) == {crc32(name.encode()) for name in names}

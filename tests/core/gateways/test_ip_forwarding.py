@@ -137,10 +137,11 @@ def test_blocked_address_moves_no_other_router_and_blames_no_gateway(seed, block
 
 
 @seeded
+@pytest.mark.parametrize("for_s", [30, 40])
 @pytest.mark.parametrize(("routers", "blocked"), [(ALL_ON_G1, "r"), (ALL_ON_G1, "f"), (SPREAD, "b")])
-def test_blocked_address_does_not_keep_the_others_on_a_filtered_gateway(seed, routers, blocked):
+def test_blocked_address_does_not_keep_the_others_on_a_filtered_gateway(seed, routers, blocked, for_s):
     site = started(seed, routers)
-    site.run(30, Faults(blocked_routers=(blocked,)))
+    site.run(for_s, Faults(blocked_routers=(blocked,)))
     samples = site.run(40, replace(FILTERED, blocked_routers=(blocked,)))
     assert max(outage_s(samples, router) for router in routers.keys() - {blocked}) < 25
     assert gateways_in_use(site) == {"g2"}
@@ -185,6 +186,16 @@ def test_new_controller_blames_no_gateway_for_a_shared_outage_that_is_over(seed,
 
 @pytest.mark.long
 @seeded
+def test_earlier_shared_outage_does_not_undo_a_trial_that_works(seed):
+    site = started(seed, ONE_ROUTER)
+    site.run(20, Faults(ip_in={"g1": 1, "g2": 1}))
+    site.run(60, Faults())
+    site.run(20, FILTERED)
+    assert impaired_s(site.run(25)) == 0
+
+
+@pytest.mark.long
+@seeded
 def test_shared_silence_is_no_relapse_of_a_gateway_that_has_just_returned(seed):
     site = started(seed, SPREAD)
     site.run(15, FILTERED)
@@ -222,3 +233,10 @@ def test_target_that_ignores_or_limits_icmp_costs_no_packet_without_the_central_
     samples = site.run(60, Faults(no_centrals=True, icmp_per_s=icmp_per_s))
     samples += site.run(20, Faults(no_centrals=True))
     assert impaired_s(samples) == 0
+
+
+@seeded
+def test_pause_in_the_traffic_costs_no_packet_without_the_central_hosts(seed):
+    site, silent = started(seed, ONE_ROUTER), Faults(no_centrals=True, icmp_per_s=0)
+    site.run(5, Faults(no_centrals=True))
+    assert impaired_s(site.run(3, silent) + site.run(12, replace(silent, is_idle=True))) == 0

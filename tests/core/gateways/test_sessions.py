@@ -40,3 +40,16 @@ def test_session_counts_as_down_only_after_it_could_have_come_up(history, is_up)
 def test_partition_leaves_a_router_with_its_only_workloads_even_on_an_unhealthy_gateway(senders, kept):
     cut = {frozenset({"g1", "g2"}): Partition(why=PairFault.PARTITION)}
     assert allowed_members(("g2", "g1"), ("g2", "g1"), "g2", cut, unhealthy={"g1"}, senders=senders) == (kept,)
+
+
+@pytest.mark.parametrize(("is_late", "after_s", "is_up"), [(False, 0.5, False), (True, 1.9, None), (True, 2.1, False)])
+def test_session_in_a_delayed_report_counts_as_down_only_if_no_newer_report_follows(is_late, after_s, is_up):
+    def report(state, **fields):
+        sessions = (BfdReport(chassis="g2", state=state), BfdReport(chassis="n1", state="up"))
+        facts = HostFacts(bfd=sessions)
+        return {"g1": Report(facts=facts, boot_id="", physnets=frozenset(), age_s=0, heartbeat_age_s=0, **fields)}
+
+    state, _ = observe(Sessions(), report("up"), 0, 0.2)
+    failed = report("down", is_late=is_late)
+    state, _ = observe(state, failed, 10, 0.2)
+    assert observe(state, failed, 10 + after_s, 0.2)[1]["g1"].facts.bfd_up["g2"] is is_up

@@ -281,6 +281,7 @@ def report_of(node: NodeRecord, now_s: float, heartbeat_age_s: float | None) -> 
         physnets=node.physnets,
         age_s=node.age_s(now_s),
         heartbeat_age_s=heartbeat_age_s,
+        is_late=node.is_late,
     )
 
 

@@ -7,6 +7,7 @@ from being read.
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -59,6 +60,10 @@ class NodeRecord:
     """Monotonic time at which the heartbeat arrived here, or None if it was part of the initial content."""
     clock_ahead_s: float | None = None
     """How far the host's clock was ahead of ours when the heartbeat arrived."""
+    timely_ahead_s: float = -math.inf
+    """The same for the report that has arrived soonest."""
+    is_late: bool = False
+    """Whether this report was delayed on its way, so that the host may be waiting to send a newer one."""
     locked_s: float | None = None
     """Monotonic time at which its agent was last known to hold its heartbeat lock."""
     former_boot_id: str = ""

@@ -334,15 +334,20 @@ def _with_arrival_time(node: NodeRecord, before: NodeRecord | None) -> NodeRecor
         return replace(node, locked_s=time.monotonic() - UNCHECKED_LOCK_AGE_S) if is_locking else node
     is_other = before.boot_id != node.boot_id
     is_back = is_other and bool(node.boot_id) and node.boot_id == before.former_boot_id
+    ahead_s = node.heartbeat_s - time.time()
+    is_late = ahead_s < before.timely_ahead_s - 1  # a heartbeat has whole seconds
+    has_clock_stepped = is_late and before.is_late
     node = replace(
         node,
+        timely_ahead_s=ahead_s if has_clock_stepped else max(ahead_s, before.timely_ahead_s),
+        is_late=is_late,
         locked_s=before.locked_s,
         former_boot_id=before.boot_id if is_other else before.former_boot_id,
         alternated_s=time.monotonic() if is_back else before.alternated_s,
     )
     if before.heartbeat_s == node.heartbeat_s:
         return replace(node, came_s=before.came_s, clock_ahead_s=before.clock_ahead_s)
-    return replace(node, came_s=time.monotonic(), clock_ahead_s=node.heartbeat_s - time.time())
+    return replace(node, came_s=time.monotonic(), clock_ahead_s=ahead_s)
 
 
 def _without_heartbeat(row: Mapping[str, Any]) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.gateway_host.peers import IpNews
 from ovenbird.plan.gateways.health import BY_IPV6
+from ovenbird.plan.gateways.ip_paths import TRIAL_S
 
 ROUND_S, JITTER_S = 0.5, 0.2
 """Without jitter, one gateway could always be just ahead of another at a rate limiter."""
@@ -77,9 +78,10 @@ class _Path:
     rounds: int = 0
     probed_s: float = -math.inf
     has_failed: bool = False
-    """Whether it has been silent since it last worked, also with earlier routers."""
+    """Whether it has been silent since it last worked, also with a router that has been away for a trial."""
     failed_s: float = -math.inf
     traffic_s: float = -math.inf
+    """When another packet last arrived since the last reply."""
 
     @property
     def is_active(self) -> bool:
@@ -108,9 +110,18 @@ class _Path:
         self.outcomes.append(bool(sent.answered))
         if answered := next((probe for probe in sent.probes if probe.number in sent.answered), None):
             self.source, self.target = answered.source, answered.target
-            self.has_answered, self.is_silent = True, False
+            self.has_answered, self.is_silent, self.traffic_s = True, False, -math.inf
         else:
             self.is_silent |= len(self.outcomes) == SILENT_ROUNDS and not any(self.outcomes)
+
+    def update_times(self, now_s: float) -> None:
+        """Record when it last failed, and when other packets last arrived."""
+        if self.is_active:
+            self.has_failed = self.is_silent or (self.has_failed and not self.is_answered)
+            self.failed_s = now_s if self.has_failed else self.failed_s
+        elif now_s - self.failed_s >= TRIAL_S:
+            self.has_failed = False
+        self.traffic_s = now_s if self.subject.has_traffic else self.traffic_s
 
     def next_pairs(self) -> list[tuple[str, str]]:
         """Return the source and the target of each probe of the next round, the preferred one first."""
@@ -153,7 +164,10 @@ class IpProber:
             path = self._paths.get(name)
             if path is None or path.subject.targets != subject.targets:
                 path = _Path(subject, subject.targets[0])
-            if subject.sources and not path.is_active:
+            # A router that arrives needs a result of its own: the address of the others may be blocked.
+            if set(subject.sources) - set(path.subject.sources) and (path.is_silent or not path.is_active):
+                if path.is_active:
+                    path.has_failed, path.failed_s = False, -math.inf
                 path.forget()
             elif not (subject.sources and subject.can_probe):
                 path.interrupt()
@@ -178,9 +192,7 @@ class IpProber:
                 sent.answered.update(probe.number for probe in sent.probes if probe.number in replies)
             while path.pending and (path.pending[0].answered or now_s - path.pending[0].sent_s >= REPLY_S):
                 path.count(path.pending.popleft())
-            path.has_failed = path.is_silent or (path.has_failed and not path.is_answered)
-            path.failed_s = now_s if path.has_failed else path.failed_s
-            path.traffic_s = now_s if path.subject.has_traffic else path.traffic_s
+            path.update_times(now_s)
 
         active = [path for path in self._paths.values() if path.is_active]
         # If all targets stop together while traffic arrives in one network, the others are merely idle.
@@ -212,7 +224,9 @@ class IpProber:
         """Whether no network with routers here passes IP packets, so that a failover helps or costs nothing."""
         active = {name: result for name, result in self.results.items() if result.is_active}
         working_elsewhere = {name for peer in self._peers for name in peer.working}
-        blocked = [name for name, result in active.items() if result.is_blocked]
+        # This failover copies no connections, so a mere pause in the traffic is not enough for it.
+        is_idle = {name: path.traffic_s == -math.inf for name, path in self._paths.items()}
+        blocked = [name for name, result in active.items() if result.is_blocked and is_idle.get(name)]
         is_proven = any(active[name].has_answered or name in working_elsewhere for name in blocked)
         has_alternative = blocked == list(active) or not working_elsewhere.isdisjoint(blocked)
         return is_proven and has_alternative and _networks(blocked) == _networks(active)

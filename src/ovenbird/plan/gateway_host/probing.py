@@ -132,7 +132,7 @@ class Prober(Generic[Address]):
 
     def _has_missed(self, hop: NextHop[Address]) -> bool:
         # A full-size probe that was pending when another gateway asked for a cross-check has to stand in for it.
-        return hop.missed > 0 or (hop.lost_full_size and self._is_silent_elsewhere(hop))
+        return self._is_path_down or hop.missed > 0 or (hop.lost_full_size and self._is_silent_elsewhere(hop))
 
     @property
     def pause_s(self) -> float:

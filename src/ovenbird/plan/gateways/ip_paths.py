@@ -23,7 +23,8 @@ SETTLE_S = 1.0
 TURN_S = 0.06
 WITH_TRAFFIC_S = 15.0
 """The wait if other packets still arrive. No rate limiter starves one gateway for this long while it serves another."""
-TRIAL_S = 15.0
+LEAST_TRIAL_S, TRIAL_S = 3.0, 15.0
+"""A silence that is reported sooner is that of the routers which the gateway had before."""
 TRIAL_PORTS = 2
 """The first router's address may be one that the upstream blocks."""
 PROVEN_S = 60.0
@@ -188,10 +189,11 @@ def _avoided(standing: Standing, why: str, now_s: float) -> Standing:
 
 def _with_trial_result(state: PathState, trial: Trial, results: Results, routers: Routers, now_s: float) -> PathState:
     result = results.get(trial.gateway, IpPath())
-    has_failed = (result.is_active and result.is_silent) or now_s - trial.began_s >= TRIAL_S
+    lasted_s = now_s - trial.began_s
+    has_failed = (result.is_active and result.is_silent and lasted_s >= LEAST_TRIAL_S) or lasted_s >= TRIAL_S
     if trial.purpose is Purpose.UNDO:
         is_back = routers.active(trial.port) == trial.gateway and result.is_active
-        return replace(state, trial=None) if is_back or now_s - trial.began_s >= TRIAL_S else state
+        return replace(state, trial=None) if is_back or lasted_s >= TRIAL_S else state
     if trial.purpose is Purpose.RETURN:
         standing = state.standings[trial.gateway]
         if standing.why and has_failed:

@@ -61,7 +61,8 @@ def observe(before: Sessions, reports: Reports, now_s: float, interval_s: float)
             created_s[host] = new
         if outage := _outage(before.outages.get(host, Outage()), earlier, sessions, now_s):
             outages[host] = outage
-            if outage.back_since_s is not None:
+            # A report that a pause has delayed shows only the first sessions that failed.
+            if outage.back_since_s is not None or report.is_late:
                 returning[host] = {one.chassis for one in sessions if one.chassis in outage.failed_s and not one.is_up}
 
     doubted = _just_failed(outages, reports, now_s - ONSET_INTERVALS * interval_s).union(*returning.values())

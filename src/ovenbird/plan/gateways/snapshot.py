@@ -30,6 +30,8 @@ class Report:
     age_s: float
     heartbeat_age_s: float | None
     """Like `age_s`, but None if an outage of the database may explain the silence."""
+    is_late: bool = False
+    """Whether it was delayed on its way, so that the host may be waiting to send a newer one."""
 
     @property
     def has_heartbeat(self) -> bool:

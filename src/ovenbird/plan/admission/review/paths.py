@@ -33,7 +33,7 @@ def balancer_in_vlan(declared: Declared, site: Site) -> Iterator[Concern]:
     if not isinstance(spec, LoadBalancer) or network is None or network.physnet is None:
         return
     is_affected = site.capabilities.arp_proxy_answers_localnet
-    when = "with this version of OVN" if is_affected else "with OVN 23.06 to 26.03"
+    when = "with this version of OVN" if is_affected else "with OVN 23.09 to 26.03"
     yield Concern(
         rule="vlan.load_balancer",
         message=f"the workloads of Network/{spec.network} cannot reach an address in their own VLAN {when}: to answer "
