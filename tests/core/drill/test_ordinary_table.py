@@ -31,3 +31,10 @@ def test_cell_that_is_worse_than_stock_ovn_is_published_as_such(tmp_path, fields
     page = publish([replace(SAME, **fields)], tmp_path).read_text()
     assert failure in page
     assert ("**worse**" in page, "0 of 1 cells" in page) == (bool(failure), bool(failure))
+
+
+def test_full_link_excuses_only_the_services_that_share_it_with_stock_ovn():
+    stock = replace(STOCK, outages_ms={"worst": [3000], "affected": [500], "elsewhere": [0]})
+    ours = replace(STOCK, outages_ms={"worst": [500], "affected": [3000], "elsewhere": [500]})
+    cell = replace(SAME, case=replace(CASE, event="uplink-flooded"), ours=ours, stock=stock)
+    assert [failure.split()[0] for failure in cell.failures()] == ["elsewhere"]

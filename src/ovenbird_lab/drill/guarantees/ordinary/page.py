@@ -24,7 +24,8 @@ longest run of lost pings of any service, and a range covers the cells, repetiti
 
 Chance decides the outage after a pause of the tunnels, because BFD then sends only once a second. The same holds on a
 full link. These events are therefore measured at least four times in each run, and Ovenbird's median is compared with
-the longest outage of stock OVN. The BGP lab has a separate tunnel network.
+the longest outage of stock OVN. On a full link, chance also decides which service loses most, so those that lose
+packets with stock OVN are compared with the worst of them. The BGP lab has a separate tunnel network.
 
 One router also has ECMP routes through two firewalls. These are the upstream routers, so one of them is really down
 when they fail over or reboot, and those rows leave out its connections. Ovenbird then

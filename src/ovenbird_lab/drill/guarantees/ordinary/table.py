@@ -123,10 +123,19 @@ class Cell:
     def failures(self) -> Iterator[str]:
         """Yield what contradicts the expectation."""
         for service, outages_ms in self.ours.outages_ms.items():
-            ours_ms, stock_ms = median_low(outages_ms), max(self.stock.outages_ms[service])
+            ours_ms, stock_ms = median_low(outages_ms), self._stock_ms(service)
             if ours_ms > stock_ms + MARGIN_MS:
                 yield f"{service} stopped for {ours_ms} ms, and with stock OVN for {stock_ms} ms"
         if broken := sorted(set(self.ours.broken) - set(self.stock.broken)):
             yield f"connections broke that stock OVN keeps: {', '.join(broken)}"
         yield from (f"{router} moved" for router in self.moved)
         yield from (f"{gateway} was blamed" for gateway in self.blamed)
+
+    def _stock_ms(self, service: str) -> int:
+        """Return a service's longest outage with stock OVN.
+
+        On a full link, the phase of its pings decides for a whole run which of the affected services loses most.
+        """
+        longest_ms = {name: max(outages_ms) for name, outages_ms in self.stock.outages_ms.items()}
+        is_congested = EVENTS[self.case.event].periods > 1 and longest_ms[service] > 0
+        return max(longest_ms.values()) if is_congested else longest_ms[service]
