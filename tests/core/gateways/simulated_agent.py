@@ -120,10 +120,11 @@ class Agent:
         has_clients = not site.faults.is_idle and set(served).difference(site.faults.blocked_routers)
         self.reached_s = site.now_s if arrives else self.reached_s
         is_retransmitting = site.faults.ip_in.get(self.name, 0) < 1 and site.now_s - self.reached_s < RETRANSMIT_S
+        next_hop = self.checks.get(NEXT_HOP, BAD)
         subject = ip_probing.Subject(
             targets=("192.0.2.254",),
             sources=self.sources,
-            can_probe=self.decision.may_probe and self.checks.get(NEXT_HOP, BAD).state is State.OK,
+            can_probe=self.decision.may_probe and next_hop.state is State.OK and not next_hop.missed_probes,
             has_traffic=bool(prober.watched and has_clients and is_retransmitting),
         )
         prober.set_subjects({NEXT_HOP: subject})

@@ -141,9 +141,10 @@ class GatewayHealthChecks:
         elif self._found.pop((physnet, BRIDGE), None) is not None:
             self._chassis.news.set()
 
-    def mac_of(self, next_hop: str) -> str:
-        """Return the MAC address of a next hop, or "" while it does not respond."""
-        return self._macs.get(next_hop, "")
+    def mac_of(self, physnet: str, next_hop: str) -> str:
+        """Return the MAC address of a next hop, or "" while it does not respond, even if it is not down yet."""
+        is_doubtful = self._found.get((physnet, next_hop), CheckResult()).missed_probes
+        return "" if is_doubtful else self._macs.get(next_hop, "")
 
     def upstreams(self) -> list[Upstream]:
         """Return the current IPv4 upstream routers of the external networks."""

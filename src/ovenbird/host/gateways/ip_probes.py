@@ -153,7 +153,7 @@ class IpProbes:
         self._host_pings.send({address for path in paths if path.are_neighbors for address in path.addresses})
 
     def _next_hop_mac(self, next_hop: str) -> str:
-        return routed_mac(self._physnet) if self._is_routed else self._health.mac_of(next_hop)
+        return routed_mac(self._physnet) if self._is_routed else self._health.mac_of(self._physnet, next_hop)
 
     def _frame(self, probe: Probe, source: Announcement) -> bytes:
         return ip_probe.request(
