@@ -168,6 +168,7 @@ class _Uplink:
             if (binding.uuid, binding.neighbor.mac) not in self._followed:
                 hop.follow(binding.neighbor.mac)
         self._followed = {(binding.uuid, binding.neighbor.mac) for binding, _ in of_hops}
+        self._probes.compared = hops.keys()
 
     def set_bindings(self, bindings: Sequence[_Binding]) -> None:
         """Set the bindings that this gateway is responsible for."""

@@ -28,6 +28,8 @@ from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, LOSSY_S, Prober
 from ovenbird.plan.gateways.next_hops import Hop
 
 MAX_WATCHED = 4
+BINDINGS_S = 2.0
+"""How long a new next hop waits to be compared with OVN's MAC bindings, which may be unreadable."""
 _BEACON = struct.Struct("!IHB")
 """The sender's token and round. The last frame of a burst also has the number of the others."""
 
@@ -40,6 +42,9 @@ class UplinkProbes:
         self.hops: Mapping[str, Hop] = {}
         self.checks_neighbors = False
         """Whether other machines than the next hops are verified on this uplink."""
+        self.compared: Collection[Target] = ()
+        """The next hops that are probed at the MAC address which OVN has learned, if it has one."""
+        self._changed_s = time.monotonic()
         self._physnet = physnet
         self._bridge = bridge
         self._uplink = uplink
@@ -64,7 +69,7 @@ class UplinkProbes:
 
     def set_hops(self, hops: Mapping[str, Hop], with_alternatives: Collection[str]) -> None:
         """Set the next hops, by measurement name."""
-        self.hops = hops
+        self.hops, self._changed_s = hops, time.monotonic()
         subjects = {}
         for name, hop in hops.items():
             target = Target(hop.address, hop.vlan)
@@ -72,8 +77,16 @@ class UplinkProbes:
         self.prober.set_subjects(subjects)
 
     def macs(self) -> dict[str, str]:
-        """Return the MAC addresses of the next hops that respond."""
-        return {name: hop.mac for name, hop in self.prober.hops.items() if self.prober.state_of(hop) is State.OK}
+        """Return the MAC addresses of the next hops that respond.
+
+        The first one to respond may be a former master. A packet to it from a router would make OVN learn it again.
+        """
+        is_overdue = time.monotonic() - self._changed_s >= BINDINGS_S
+        return {
+            name: hop.mac
+            for name, hop in self.prober.hops.items()
+            if self.prober.state_of(hop) is State.OK and (is_overdue or hop.subject.target in self.compared)
+        }
 
     def loss(self, now_s: float) -> UplinkLoss:
         """Return the loss rates."""
