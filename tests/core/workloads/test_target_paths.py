@@ -15,7 +15,7 @@ from ovenbird.model.reports.load_balancers import Listener, ServiceMonitor, Targ
 from ovenbird.model.reports.sections import TunnelsReport
 from ovenbird.plan.northbound.diff import audit
 from ovenbird.plan.northbound.load_balancers import excluded_in
-from ovenbird.plan.workloads.target_paths import ANY_GATEWAY, CONFIRM_S, Hosts, Paths, exclusions, observe
+from ovenbird.plan.workloads.target_paths import CONFIRM_S, Hosts, Paths, exclusions, observe
 
 GATEWAYS, COMPUTES = ("g1", "g2"), ("n1", "n2")
 HOLD_DOWN_S = 10.0
@@ -50,29 +50,27 @@ class Site:
     def isolating(self, *hosts: str) -> list[set[str]]:
         return [{host, other} for host in hosts for other in self.names if other != host]
 
-    def avoided(self, active: str = ANY_GATEWAY) -> set[str]:
-        return {host for origin, host in self.paths.last_broken_s if origin == self.paths.origin(active)}
+    def avoided(self, active: str = "g1") -> set[str]:
+        return {host for origin, host in self.paths.last_broken_s if origin == active}
 
 
-@pytest.mark.parametrize("active", ["g2", ANY_GATEWAY])
 @pytest.mark.parametrize("host", ["n1", "g1"])
 @pytest.mark.parametrize("is_off", [False, True])
-def test_only_the_isolated_host_is_avoided(host: str, active: str, is_off: bool) -> None:
-    site = Site().report()
+def test_only_the_isolated_host_is_avoided(host: str, is_off: bool) -> None:
+    site, active = Site().report(), "g2"
     site.report(site.isolating(host), without=[host] if is_off else [])
     assert not site.wait(CONFIRM_S / 2).avoided(active), "a flap is not enough"
     assert site.wait(CONFIRM_S / 2).avoided(active) == {host}
 
 
-def test_isolated_gateway_that_stays_active_is_no_witness_and_others_judge_it_only_if_it_is_off() -> None:
-    running, off = Site().report(), Site().report()
-    assert running.report(running.isolating("g1")).wait(CONFIRM_S).avoided("g1") == set()
-    assert off.report(off.isolating("g1"), without=["g1"]).wait(CONFIRM_S).avoided("g1") == {"g1"}
+@pytest.mark.parametrize("without", [[], ["g1"]], ids=["it has noticed", "it has not"])
+def test_isolated_gateway_that_stays_active_is_no_witness_and_others_do_not_judge_for_it(without: list[str]) -> None:
+    site = Site().report()
+    assert site.report(site.isolating("g1"), without=without).wait(CONFIRM_S).avoided("g1") == set()
 
 
-@pytest.mark.parametrize("active", ["g1", ANY_GATEWAY])
-def test_gateways_whose_rack_is_cut_off_exclude_nothing_at_the_start_or_the_end(active: str) -> None:
-    site = Site(computes=("n1", "n2", "n3")).report()
+def test_gateways_whose_rack_is_cut_off_exclude_nothing_at_the_start_or_the_end() -> None:
+    site, active = Site(computes=("n1", "n2", "n3")).report(), "g1"
     cuts = [{gateway, host} for host in ("n1", "n2", "n3") for gateway in GATEWAYS]
     for count, duration_s in ((2, 0.3), (4, 0.3), (6, 8), (4, 1.5), (2, 1.5), (0, 20)):
         assert not site.report(cuts[:count]).wait(duration_s).avoided(active)
@@ -91,7 +89,7 @@ def test_host_returns_after_the_hold_down_which_an_outage_of_the_database_extend
 
 def test_cut_to_one_gateway_counts_only_where_that_gateway_is_active() -> None:
     site = Site().report().report([{"g1", "n1"}]).wait(CONFIRM_S)
-    assert (site.avoided("g1"), site.avoided("g2"), site.avoided()) == ({"n1"}, set(), set())
+    assert (site.avoided("g1"), site.avoided("g2")) == ({"n1"}, set())
 
 
 def test_last_reports_from_a_rack_without_power_do_not_vouch_for_it() -> None:
@@ -99,11 +97,8 @@ def test_last_reports_from_a_rack_without_power_do_not_vouch_for_it() -> None:
     assert site.report(site.isolating("g2", "n2"), without=["g2", "n2"]).wait(CONFIRM_S).avoided() == {"g2", "n2"}
 
 
-def test_survivor_of_two_hosts_is_believed_only_if_the_other_does_not_object() -> None:
-    cut = [{"g1", "g2"}]
-    assert Site(computes=()).report().report(cut, without=["g2"]).wait(CONFIRM_S).avoided() == {"g2"}
-    both = Site(computes=()).report().report(cut).wait(CONFIRM_S)
-    assert (both.avoided(), both.avoided("g1")) == (set(), {"g2"})
+def test_survivor_of_two_hosts_is_believed() -> None:
+    assert Site(computes=()).report().report([{"g1", "g2"}], without=["g2"]).wait(CONFIRM_S).avoided() == {"g2"}
 
 
 def test_missing_heartbeat_is_no_evidence() -> None:
@@ -118,9 +113,8 @@ def test_new_bfd_session_is_down_without_a_fault() -> None:
     assert site.report(site.isolating("n1"), probes=True).avoided() == {"n1"}, "as a new controller learns of a fault"
 
 
-@pytest.mark.parametrize("gateways", [("g1",), ()])
-def test_probes_decide_without_bfd_unless_the_host_cannot_answer_them(gateways: tuple[str, ...]) -> None:
-    site = Site(gateways, ("n1", "n2", "n3"), has_bfd=False)
+def test_probes_decide_without_bfd_unless_the_host_cannot_answer_them() -> None:
+    site = Site(("g1",), ("n1", "n2", "n3"), has_bfd=False)
     assert site.report(site.isolating("n1"), probes=True).avoided() == {"n1"}
     site.answering -= {"n1"}
     assert not site.wait(HOLD_DOWN_S).avoided()

@@ -68,7 +68,7 @@ class UnreachableTargets:
             await asyncio.sleep(max(CHECK_INTERVAL_S, INTERVAL_PER_HOST_S * len(self._store.cluster.hosts)))
 
     def _path_states(self) -> object:
-        return self._paths.broken.keys(), self._paths.last_broken_s.keys(), self._paths.origins
+        return self._paths.broken.keys(), self._paths.last_broken_s.keys()
 
     def _observe(self) -> None:
         bound, checked = self._bound(), self._checked_ports()
@@ -139,7 +139,7 @@ class UnreachableTargets:
         for view in self._views(balancers, announced):
             if view.is_internal:
                 continue  # its clients do not use the tunnels that the gateways report on
-            origin = paths.origin(active_gateways.get(self._gateway_port(view)))
+            origin = active_gateways.get(self._gateway_port(view)) or ""
             path_of = {target.served_by: (origin, bound.get(target.served_by, "")) for target in view.targets}
             unreachable = {port for port, path in path_of.items() if path in paths.broken}
             recovering = {

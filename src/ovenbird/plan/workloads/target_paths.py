@@ -8,11 +8,10 @@ missing heartbeat is no evidence. Times are from any monotonic clock.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 
-from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.load_balancers import Exclusion, Listener
 
@@ -20,11 +19,9 @@ CONFIRM_S = 1.0
 """How long a BFD session must be down. By then, a gateway that is cut off itself has lost its routers."""
 RETURN_S = 5.0
 """After a chassis has been cut off, its sessions return within this time."""
-ANY_GATEWAY = ""
-"""The origin of the paths of a load balancer whose active gateway has no current report."""
 
 Path = tuple[str, str]
-"""(the gateway at which the traffic enters, or ANY_GATEWAY; the host of a target)"""
+"""(the gateway at which the traffic enters, the host of a target)"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,15 +60,9 @@ class Paths:
     """Each with its evidence."""
     last_broken_s: Mapping[Path, float] = field(default_factory=dict)
     """These paths, and those that are still in their hold-down."""
-    origins: frozenset[str] = frozenset()
-    """The gateways whose own report counts for the routers that they are active for."""
     reached: frozenset[str] = frozenset()
     """The hosts with targets that a witness reaches."""
     peers: Mapping[str, _Peers] = field(default_factory=dict)
-
-    def origin(self, active_gateway: str | None) -> str:
-        """Return the origin of the paths of a load balancer whose traffic enters at this gateway."""
-        return active_gateway if active_gateway in self.origins else ANY_GATEWAY
 
 
 def observe(before: Paths, hosts: Hosts, now_s: float, hold_down_s: float) -> Paths:
@@ -87,18 +78,16 @@ def observe(before: Paths, hosts: Hosts, now_s: float, hold_down_s: float) -> Pa
         if connected:
             break
     reached = _reached(connected or current, peers, hosts)
-    witnesses = {name for name in current if now_s - peers[name].cut_off_s >= RETURN_S}
-    origins = current & hosts.gateways
 
-    broken = dict(_broken(ANY_GATEWAY, witnesses, hosts.with_targets - reached, peers, now_s))
-    for gateway in origins & witnesses:
-        suspects = hosts.with_targets - _reached((gateway,), peers, hosts)
-        broken.update(_broken(gateway, (gateway,), suspects, peers, now_s))
+    broken: dict[Path, str] = {}
+    for gateway in current & hosts.gateways:
+        if now_s - peers[gateway].cut_off_s >= RETURN_S:
+            lost = (host for host in hosts.with_targets if peers[gateway].has_lost(host, now_s))
+            broken |= {(gateway, host): f"{host} is unreachable from {gateway}" for host in lost}
     held = {path: at_s for path, at_s in before.last_broken_s.items() if now_s - at_s < hold_down_s}
     return Paths(
         broken=broken,
         last_broken_s=held | dict.fromkeys(broken, now_s),
-        origins=frozenset(origins),
         reached=reached,
         peers=peers,
     )
@@ -136,14 +125,6 @@ def _outdated(peers: Mapping[str, _Peers], gateways: AbstractSet[str]) -> set[st
 
 def _reached(witnesses: Collection[str], peers: Mapping[str, _Peers], hosts: Hosts) -> frozenset[str]:
     return frozenset(witnesses).union(*(peers[name].up for name in witnesses)).intersection(hosts.with_targets)
-
-
-def _broken(
-    origin: str, witnesses: Collection[str], suspects: Iterable[str], peers: Mapping[str, _Peers], now_s: float
-) -> Iterator[tuple[Path, str]]:
-    for host in suspects:
-        if losers := sorted(name for name in witnesses if peers[name].has_lost(host, now_s)):
-            yield (origin, host), f"{host} is unreachable from {first_few(losers)}"
 
 
 def exclusions(
