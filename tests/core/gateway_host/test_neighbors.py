@@ -116,3 +116,13 @@ def test_aging_is_named_only_with_an_affected_version(version, threshold, fix):
         (one.rule, one.subject, f"OVN {fix} " in one.hint) for one in aging_findings(routers, [version, "26.03.0"])
     ]
     assert found == ([("router.mac_binding_aging", "neutron-1", True)] if fix else [])
+
+
+def test_replacement_that_another_gateway_has_found_first_is_not_forgotten():
+    prober = Prober(10)
+    prober.set_subjects({"router": Subject(target="router")})
+    hop = prober.hops["router"]
+    for senders in ([OLD], [NEW]):
+        hop.identify(senders)
+    hop.follow(NEW)
+    assert (hop.mac, hop.replaced_mac) == (NEW, OLD)

@@ -87,7 +87,9 @@ class NextHop(Generic[Address]):
     def follow(self, mac: str) -> None:
         """Probe the MAC address that OVN has learned. It stays for as long as it answers."""
         if mac != self.mac:
-            self.mac, self.replaced_mac, self.other_replies = mac, "", 0
+            # Another gateway may have been just ahead in finding the same replacement.
+            self.replaced_mac = self.mac if self.missed or self.other_replies else ""
+            self.mac, self.other_replies = mac, 0
 
     def identify(self, macs: Sequence[str]) -> None:
         """Take the senders of its replies. After a failover upstream, the former master may answer too."""
