@@ -23,6 +23,7 @@ from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Host
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb.remotes import load_pair
+from ovenbird.process.web_import import import_web_module
 
 if TYPE_CHECKING:
     from ovenbird.api.http.calls import Call
@@ -46,7 +47,7 @@ async def load_calls(service: ControllerService, layout: Layout) -> Sequence[Cal
 
 async def load_monitors(service: ControllerService, layout: Layout) -> Monitors:
     """Return the handlers of the monitoring endpoints."""
-    module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.monitoring.monitors")
+    module = await import_web_module("ovenbird.api.monitoring.monitors")
     monitors: Monitors = module.Monitors(
         service, sys.modules["ovenbird.api.status.status"].StatusReporter(service, layout)
     )

@@ -15,6 +15,7 @@ from ovenbird.model.cluster import JOIN_PORT, Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
+from ovenbird.process.web_import import import_web_module
 
 if TYPE_CHECKING:
     from ovenbird.api.monitoring.metrics import ChassisCollector
@@ -44,7 +45,7 @@ class MetricsServer:
             elif time.monotonic() - connected_s > DISCONNECTED_S:
                 await self._serve_handshakes()
             await asyncio.sleep(TOKEN_POLL_S)
-        module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.monitoring.chassis")
+        module = await import_web_module("ovenbird.api.monitoring.chassis")
         app = module.chassis_app(self._collector, self._layout.monitor_token)
         await serve_tls(app, self._host.address, Path(self._cluster.tls))
 
