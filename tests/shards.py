@@ -147,13 +147,18 @@ _IDLE_SHARDS = tuple(
 _ORDINARY = _files("lab", "drill/ordinary")
 _ORDINARY_SHARDS = tuple(
     Shard(
-        name=f"ordinary-{uplink}-{placement}",
+        name=f"ordinary-{uplink}-{placement}{suffix}",
         paths=_ORDINARY,
-        cases=(f"[{uplink}-{placement}-",),
+        cases=tuple(
+            f"[{uplink}-{placement}-{event.name}]"
+            for event in ordinary.EVENTS.values()
+            if uplink in event.uplinks and event.is_congestion == bool(suffix)
+        ),
         packages=(*CI_PACKAGES, "keepalived"),
     )
     for uplink in ordinary.UPLINKS
     for placement in ordinary.PLACEMENTS
+    for suffix in ("", "-full")
 )
 INDEPENDENT = _files("hosts", "host_network_managers")
 """Their tests share no machine and wait for DHCP leases to expire, so several run at a time."""

@@ -33,6 +33,11 @@ class Event:
     """The parts of equal length in which each repetition is measured."""
     uplinks: tuple[str, ...] = (PLAIN,)
 
+    @property
+    def is_congestion(self) -> bool:
+        """Whether a link is full."""
+        return self.periods > 1
+
 
 def _congestion(name: str, title: str, uplinks: tuple[str, ...] = (PLAIN,)) -> Event:
     return Event(name=name, title=title, lasts_s=22, periods=PERIODS, uplinks=uplinks)
@@ -137,5 +142,5 @@ class Cell:
         On a full link, the phase of its pings decides for a whole run which of the affected services loses most.
         """
         longest_ms = {name: max(outages_ms) for name, outages_ms in self.stock.outages_ms.items()}
-        is_congested = EVENTS[self.case.event].periods > 1 and longest_ms[service] > 0
+        is_congested = EVENTS[self.case.event].is_congestion and longest_ms[service] > 0
         return max(longest_ms.values()) if is_congested else longest_ms[service]
