@@ -443,7 +443,10 @@ def test_gateway_takes_over_when_full_disks_have_stopped_the_databases(breakable
     _move_conf_db_to_var_lib(site, standby)
     eventually_sync(lambda: _has_current_relay(site, standby), within_s=20)
     for name in (active, standby.name):
-        DiskFull(lab=site.lab, node=name).inject()
+        fault = DiskFull(lab=site.lab, node=name)
+        if obstacle := fault.available():
+            pytest.skip(obstacle)
+        fault.inject()
     # More than is left in the last block of conf.db.
     filler = ["ovs-vsctl", "--timeout=5", "--no-wait", "set", "Open_vSwitch", ".", f"external_ids:test={'x' * 8192}"]
     standby.run(filler).checked(subject="conf.db")
