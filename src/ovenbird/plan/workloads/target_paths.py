@@ -14,11 +14,10 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.load_balancers import Exclusion, Listener
+from ovenbird.plan.gateways.sessions import RETURN_S
 
 CONFIRM_S = 1.0
 """How long a BFD session must be down. By then, a gateway that is cut off itself has lost its routers."""
-RETURN_S = 5.0
-"""After a chassis has been cut off, its sessions return within this time."""
 
 Path = tuple[str, str]
 """(the gateway at which the traffic enters, the host of a target)"""
