@@ -7,7 +7,7 @@ from tests.core.samples import declared
 
 from ovenbird.model.cluster import Bfd, Bgp, Neighbor
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Router
-from ovenbird.plan.bgp.bird import Session, configuration, read_sessions, uplink_finding
+from ovenbird.plan.bgp.bird import Session, configuration, ended_by_bfd, read_sessions, uplink_finding
 from ovenbird.plan.bgp.routes import AdvertisedRoute, RoutedNetwork, advertised_routes, changes, routed_networks, rules
 from ovenbird.plan.gateway_host.announcing import Announcement
 from ovenbird.plan.gateways.health import State
@@ -149,6 +149,22 @@ def test_one_neighbor_with_a_default_route_is_enough(sessions: list[Session], st
     found = uplink_finding(sessions)
     assert found.state is state
     assert evidence in found.evidence
+
+
+@pytest.mark.parametrize(
+    ("error", "is_bfd"),
+    [
+        ("Error: BFD session down", True),
+        ("Received: Cease", True),
+        ("Received: Unknown error 6.10", True),
+        ("Received: Administrative shutdown", False),
+        ("Socket: Connection closed", False),
+    ],
+)
+def test_only_the_end_of_a_working_session_by_bfd_may_be_congestion(error, is_bfd):
+    ended = [Session(UP.address, "Idle", 0, error)]
+    assert ended_by_bfd([UP], ended) == [UP.address] * is_bfd
+    assert ended_by_bfd(ended, ended) == []
 
 
 def test_bgp_uses_its_own_bfd_timers_or_those_of_the_tunnels() -> None:

@@ -9,23 +9,28 @@ from __future__ import annotations
 import asyncio
 import grp
 import logging
+import math
 import pwd
 import shutil
 import time
+from collections.abc import Collection
+from contextlib import closing
 from pathlib import Path
 
 from ovenbird.host.bgp import links as routed_links
+from ovenbird.host.wire.ip_probe import HostPings
 from ovenbird.model.cluster import Bgp, Cluster, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import BgpReport, CheckResult, DaemonReport, State
-from ovenbird.plan.bgp.bird import Session, configuration, read_sessions, uplink_finding
+from ovenbird.plan.bgp.bird import Session, configuration, ended_by_bfd, read_sessions, uplink_finding
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import cpu_priority, daemon, unit
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.task_supervisor import supervise_task
 from ovenbird.process.tasks import first_of
+from ovenbird.process.waiting import async_attempts
 
 _log = logging.getLogger(__name__)
 
@@ -99,6 +104,12 @@ QUERY_TIMEOUT_S = 1.0
 CONFIGURE_S = 5.0
 STARTUP_GRACE_S = 8.0
 """How long sessions may take to come up after BIRD starts. Until then, a missing session is not a failure."""
+RETURN_S = 5.0
+"""How long a session that BFD has ended may take to return, if the neighbor still answers pings.
+
+A link that is merely full drops a few BFD packets in a row now and then. The routers would only fill the next one.
+"""
+PINGS_S, PING_EVERY_S = 0.1, 0.02
 PROGRAM = "bird"
 USER = "bird"
 """The name of BIRD's user and group."""
@@ -117,6 +128,7 @@ class Bird:
         self._began_s = time.monotonic()
         self._was_up = False
         self._has_answered = False
+        self._flapped_s = -math.inf
         self.sessions: tuple[Session, ...] = ()
         self.finding = CheckResult(State.UNKNOWN, "BIRD has not been queried yet")
 
@@ -178,8 +190,14 @@ class Bird:
             self.sessions = ()
             return self._no_response_finding()
         self._has_answered = True
-        self.sessions = read_sessions(lines)
+        before, self.sessions = self.sessions, read_sessions(lines)
         found = uplink_finding(self.sessions)
+        if found.state is State.BAD and await _any_answers(ended_by_bfd(before, self.sessions)):
+            self._flapped_s = time.monotonic()
+        elif found.state is State.OK:
+            self._flapped_s = -math.inf
+        if time.monotonic() - self._flapped_s < RETURN_S:
+            return CheckResult(State.UNKNOWN, "BFD has ended the BGP session, but the neighbor answers pings")
         self._was_up = self._was_up or found.state is State.OK
         if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:
             return CheckResult(State.UNKNOWN, f"{found.evidence}; BIRD has just started")
@@ -191,6 +209,18 @@ class Bird:
         runs = daemon.find(self._kept.spec) is not None
         starts = not self._has_answered and time.monotonic() - self._began_s < STARTUP_GRACE_S
         return CheckResult(State.UNKNOWN if starts else State.BAD, f"BIRD is not {'responding' if runs else 'running'}")
+
+
+async def _any_answers(neighbors: Collection[str]) -> bool:
+    """Return whether one of these neighbors answers a ping now."""
+    if not neighbors:
+        return False
+    with closing(HostPings()) as pings:
+        async for _ in async_attempts(PINGS_S, PING_EVERY_S):
+            if pings.is_answered():
+                return True
+            pings.send(neighbors)
+    return False
 
 
 async def stop_leftover(layout: Layout) -> None:

@@ -131,7 +131,8 @@ class IpProbes:
     def _subject(self, name: str) -> Subject:
         path, decision = self._paths[name], self._chassis.forwarding.decision
         is_steady = decision.may_probe and not self._chassis.bonds.is_switching(self._physnet)
-        is_connected = self._health.connected.get(self._physnet) is not False
+        connected = self._health.connected.get(self._physnet)
+        is_connected = not self._is_routed if connected is None else connected  # no session, no route
         return Subject(
             targets=path.addresses,
             sources=tuple(self._served[name])[:MAX_SOURCES],

@@ -102,9 +102,8 @@ class HostPings:
 
     def send(self, addresses: Collection[str]) -> None:
         """Ping each of these IPv4 addresses once. Without any, stop reading replies."""
-        if not addresses and self._socket is not None:
-            self._socket.close()
-            self._socket, self._answered_s = None, -math.inf
+        if not addresses:
+            self.close()
         for address in addresses:
             if self._socket is None:
                 self._socket = socket.socket(
@@ -117,6 +116,12 @@ class HostPings:
                 self._socket.sendto(
                     echo_body("0.0.0.0", address, HOST_IDENTIFIER, 0, bytes(_PAYLOAD_BYTES))[1], (address, 0)
                 )
+
+    def close(self) -> None:
+        """Stop reading replies, and forget the last one."""
+        if self._socket is not None:
+            self._socket.close()
+        self._socket, self._answered_s = None, -math.inf
 
     def is_answered(self) -> bool:
         """Return whether a reply has arrived in the last rounds."""

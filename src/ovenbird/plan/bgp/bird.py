@@ -6,6 +6,7 @@ route in the same table. It never touches another table, and advertises only our
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -16,6 +17,8 @@ from ovenbird.plan.bgp.routes import PROTOCOL, TABLE
 ESTABLISHED = "Established"
 _PROTOCOL_LINE, _DETAIL_LINE = "1002", "1006"
 """BIRD's reply codes (doc/reply_codes in its source)."""
+_BFD_DOWN = re.compile(r"BFD|Received: (Cease|Unknown error 6\.10)$")
+"""A neighbor whose own BFD has timed out sends a Cease without a subcode, or with that of RFC 9384."""
 _LOGGED = "{ info, warning, error, fatal, bug, auth }"
 
 
@@ -121,6 +124,12 @@ def uplink_finding(sessions: Iterable[Session]) -> CheckResult:
     if working := [each.address for each in sessions if each.is_up and each.imported]:
         return CheckResult(State.OK, f"BGP with {', '.join(working)}")
     return CheckResult(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD has no BGP neighbor")
+
+
+def ended_by_bfd(before: Iterable[Session], now: Iterable[Session]) -> list[str]:
+    """Return the neighbors that had a default route until BFD ended their session."""
+    working = {session.address for session in before if session.is_up and session.imported}
+    return [one.address for one in now if one.address in working and not one.is_up and _BFD_DOWN.search(one.error)]
 
 
 def _session_problem(session: Session) -> str:

@@ -272,6 +272,8 @@ ACTIONS: dict[str, Callable[[Site], Block]] = {
     "upstream-link-full": lambda site: _policed(site, "iifname", ["x-u1"], _inbound(site)),
     "gateway-underlay-full": lambda site: _queue(site, "u-g1", 20, _outbound(site, 900)),
     "compute-underlay-full": lambda site: _queue(site, f"u-{OTHER_COMPUTE}", 20, _inbound(site, size_bytes=900)),
+    "bfd-lost": lambda site: _on_switch(site, "oifname r-g1 udp dport 3784 drop"),
+    "bfd-lost-outbound": lambda site: _on_switch(site, "iifname r-g1 udp dport 3784 drop"),
     "address-blocked": lambda site: _rules(
         site.upstream, "ip", "prerouting", f"ip saddr {ROUTERS['r1']} drop", f"ip daddr {ROUTERS['r1']} drop"
     ),

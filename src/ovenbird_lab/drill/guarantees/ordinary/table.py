@@ -47,6 +47,10 @@ def _underlay_pause(name: str, title: str) -> Event:
     return Event(name=name, title=title, lasts_s=2, after_s=6, repeats=PAUSES, uplinks=UPLINKS)
 
 
+def _bfd_loss(name: str, title: str) -> Event:
+    return Event(name=name, title=title, lasts_s=0.8, after_s=4, repeats=PERIODS, uplinks=(BGP,))
+
+
 _EVENTS = (
     _underlay_pause("underlay-pause", "The switch of the tunnels pauses for 2 s"),
     _underlay_pause("underlay-pause-one-core", "The same, with one core"),
@@ -63,6 +67,8 @@ _EVENTS = (
     _congestion("upstream-link-full", "The upstream router's link is full"),
     _congestion("gateway-underlay-full", "A gateway's underlay link is full"),
     _congestion("compute-underlay-full", "A compute host's underlay link is full"),
+    _bfd_loss("bfd-lost", "A full link drops the BFD packets from a BGP neighbor"),
+    _bfd_loss("bfd-lost-outbound", "A full link drops those to the neighbor"),
     Event(name="address-blocked", title="The upstream blocks one router's address", lasts_s=10, uplinks=UPLINKS),
     Event(name="pings-ignored", title="The upstream stops answering pings", lasts_s=10, uplinks=UPLINKS),
     Event(name="neighbor-ignores-pings", title="One BGP neighbor stops answering pings", lasts_s=20, uplinks=(BGP,)),
