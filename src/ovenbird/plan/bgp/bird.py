@@ -73,7 +73,7 @@ def configuration(bgp: Bgp, router_id: str, tunnels: Bfd, log: str, *, use_syslo
             + "    bfd on;\n"
             "    connect delay time 1;\n"
             "    connect retry time 2;\n"
-            "    error wait time 1, 4;\n"
+            "    error wait time 1, 1;\n"
             "    hold time 9;\n"
             "    graceful restart off;\n"
             "    ipv4 {\n"
