@@ -145,6 +145,7 @@ nav:
       - reference/boot.md
       - Labs: reference/lab.md
       - Drills: reference/drills.md
+      - reference/broken-connections.md
       - reference/compatibility.md
       - reference/limits.md
       - reference/known-defects.md

@@ -196,7 +196,10 @@ OTHERS = (
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
     Shard(name="lab-problems", paths=_files("lab/cluster", "one_problem")),
-    Shard(name="lab-active-active", paths=_files("lab", "gateways/active_active gateways/active_active_upgrade")),
+    Shard(
+        name="lab-active-active",
+        paths=_files("lab", "gateways/active_active gateways/active_active_edits gateways/active_active_upgrade"),
+    ),
     *(Shard(name=f"guarantees-{uplink}", paths=_GUARANTEES, cases=(f"[{uplink}-",)) for uplink in UPLINKS),
     *_IDLE_SHARDS,
     *_ORDINARY_SHARDS,

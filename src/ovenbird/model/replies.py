@@ -296,6 +296,8 @@ class UpgradePlan(Reply):
     under_way: UpgradeInProgress | None
     """The current or most recent upgrade of a host."""
     warnings: list[str]
+    rerouted: list[str]
+    """The active-active routers whose outbound connections break once when a controller of this version takes over."""
     way_back: str
     """Describes the rollback."""
     ovn_path: str

@@ -44,6 +44,11 @@ class Capabilities:
         return self.is_at_least("23.09") and not is_older(NB_SCHEMAS["26.03"], self.nb_schema)
 
     @property
+    def separates_nat_zones(self) -> bool:
+        """Whether a distributed router's SNAT no longer translates the replies of a removed load balancer target."""
+        return self.is_at_least("23.09")
+
+    @property
     def answers_edns(self) -> bool:
         """Whether internal DNS answers queries with EDNS. 23.03.3 does too, but 23.03.1 has the same schema."""
         return self.is_at_least("24.03")

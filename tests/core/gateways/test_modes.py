@@ -301,7 +301,7 @@ def test_changing_the_mode_leaves_no_rows_of_the_old_mode(before: str, after: st
         there = {uuid for rows in nb.rows.values() for uuid in rows}
         assert there == {row.uuid for rows in desired.values() for row in rows}
     options = [row["options"] for row in nb.rows["Logical_Router"].values() if row["name"].endswith("_gw")]
-    assert all(("chassis" in keys) == ("dynamic_neigh_routers" in keys) == is_pinned(router) for keys in options)
+    assert all(("chassis" in keys) == is_pinned(router) and "dynamic_neigh_routers" in keys for keys in options)
 
 
 # Admission.

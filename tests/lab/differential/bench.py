@@ -59,9 +59,11 @@ class Bench(Cluster):
         done = self.api.post("/v1/wait", {"timeout_s": 60}, timeout_s=70)
         assert done["state"] == "done", done
 
-    def put(self, objects: Objects) -> None:
-        self.apply(manifest(objects))
+    def put(self, objects: Objects) -> list[dict[str, Any]]:
+        """Apply objects, and return the warnings."""
+        warnings = self.apply(manifest(objects))["warnings"]
         self.declared |= objects
+        return warnings
 
     def remove(self, keys: list[tuple[str, str]]) -> None:
         if keys:

@@ -1,8 +1,9 @@
-"""Events that the workloads of a site must outlast: a narrow path, a restart of a daemon, and a live migration."""
+"""Events that the workloads of a site must outlast: a narrow path, a daemon's restart, edits, and a live migration."""
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -10,15 +11,18 @@ from pathlib import Path
 
 from tests.lab.connections import Streams
 from tests.lab.differential.bench import Bench
-from tests.lab.differential.reference import OUTSIDE, Packet, Reference
-from tests.lab.differential.sites import FAR, SPOOFED
+from tests.lab.differential.edits import Edit, changes_udp_source, edits, is_allowed, is_named
+from tests.lab.differential.reference import OUTSIDE, Packet, Reference, within
+from tests.lab.differential.sites import EXTERNAL_PREFIXES, FAR, SPOOFED, manifest
 from tests.lab.differential.wire import Wire
 from tests.lab.guest_events import LiveMigration, narrow_path, shell
 from tests.waiting import eventually_sync
 
+from ovenbird.model.errors import Refused, UserError
 from ovenbird_lab.lab.faults import Kill
 
 STREAMS, RECHECKED = 12, 60
+EDITS, EDITED_STREAMS = 4, 60
 DAEMONS = ("agent", "ovn-controller", "vswitchd")
 COMPUTE_ONLY = "n1"
 """A restart on another host would also move routers or stop the controller."""
@@ -37,7 +41,7 @@ class Events:
     check: Callable[[list[Packet]], list[str]]
 
     def run(self) -> list[str]:
-        return self.narrow_path() + self.restart() + self.migration()
+        return self.narrow_path() + self.restart() + self.edits() + self.migration()
 
     def _workloads(self, packet: Packet) -> set[str]:
         ends = {packet.sender, *(each.receiver for each in self.model.outcomes(packet))}
@@ -132,6 +136,47 @@ class Events:
             found += (f"restart of {daemon}: {name}" for name in streams.silent(within_s=WITHIN_S))
         return found + self._recheck(f"restart of {daemon}", guests)
 
+    def edits(self) -> list[str]:
+        """After an edit, each connection that it does not forbid continues, or was named in a warning."""
+        accepted = filter(self._is_accepted, edits(self.model.site, self.dice))
+        return [f"{edit}: {each}" for edit in itertools.islice(accepted, EDITS) for each in self._outlast(edit)]
+
+    def _is_accepted(self, edit: Edit) -> bool:
+        documents = [{"file": "edit", "text": manifest({edit.key: edit.spec})}]
+        with contextlib.suppress(UserError, Refused):
+            return bool(self.bench.api.post("/v1/apply", {"documents": documents, "dry_run": True}))
+        return False
+
+    def _outlast(self, edit: Edit) -> list[str]:
+        site, packets = self.model.site, self._connections(set(self.model.site.guests))[:EDITED_STREAMS]
+        with Streams(self.wire.servers) as streams:
+            for packet in packets:
+                self._open(streams, packet, self.wire.namespaces[packet.sender], is_download=self.dice.random() < 0.5)
+            packet_of = {stream.token: packet for stream, packet in zip(streams.opened, packets, strict=True)}
+            streams.unanswered(within_s=1.5)  # the other events require them to open
+            drops, warnings = self.bench.recirculation_drops(), self.bench.put({edit.key: edit.spec})
+            self.bench.realised()
+            edited = edit.applied_to(site)
+            after = Reference(edited, self.bench.router_addresses(edited))
+            streams.opened = [
+                stream
+                for stream in streams.opened
+                if is_allowed(packet := packet_of[stream.token], self.model, after)
+                if not is_named(packet, self.model, warnings)
+            ]
+            for stream in streams.opened:
+                stream.is_download &= not changes_udp_source(packet_of[stream.token], self.model, after)
+            silent = streams.silent(within_s=WITHIN_S)
+            if silent and self.bench.recirculation_drops() > drops:  # the documented limit of the userspace datapath
+                long_paths = {one.name for one in streams.opened if _is_to_external_address(packet_of[one.token])}
+                silent = [name for name in silent if name not in long_paths]
+        if edit.key in site.objects:
+            self.bench.put({edit.key: site.objects[edit.key]})
+        else:
+            self.bench.remove([edit.key])
+        self.bench.realised()
+        return [f"{name} has stopped, with the warnings {warnings}" for name in silent]
+
     def migration(self) -> list[str]:
         """One guest migrates, and everything must work while its port still has both hosts."""
         if not (packets := self._connections(set(self.model.site.guests))):
@@ -154,3 +199,7 @@ class Events:
 
     def _host(self, guest: str) -> str:
         return self.model.site.guests[guest].host
+
+
+def _is_to_external_address(packet: Packet) -> bool:
+    return packet.sender != OUTSIDE and any(within(packet.target, prefix) for prefix in EXTERNAL_PREFIXES)

@@ -25,6 +25,7 @@ PARTNER = {"physnet": "ext", "vlan": 101, "cidr": "10.101.0.0/24", "gateway": "1
 EXTERNAL_PREFIXES = (PUBLIC["cidr"], PUBLIC6["cidr6"], PARTNER["cidr"])
 FAR = ("198.51.100.7", "2001:db8:ffff::7")
 """Addresses behind the upstream router."""
+CHOICES = 1024
 SPOOFED = "203.0.113.9"
 SERVICE_PORTS = (53, 80, 81, 8080)
 GROUPS = ("g1", "g2", "g3")
@@ -63,6 +64,14 @@ class Site:
             if kind == "LoadBalancer" and ("Network", spec["network"]) in objects:
                 spec.pop("address6", None)
         return Site(objects, self.guests)
+
+    def without_balancers_in_vlans(self) -> Site:
+        """Return the site for an OVN on which they are refused."""
+        vlans = {name for name, spec in self.of_kind("Network").items() if "vlan" in spec}
+        refused = {
+            ("LoadBalancer", name) for name, spec in self.of_kind("LoadBalancer").items() if spec["network"] in vlans
+        }
+        return Site({key: spec for key, spec in self.objects.items() if key not in refused}, self.guests)
 
     def __str__(self) -> str:
         return "\n".join((manifest(self.objects), *(f"# {name}: {guest}" for name, guest in self.guests.items())))
@@ -274,6 +283,10 @@ class _Builder:
         self.site.objects["FloatingIP", f"fip{number}"] = spec | self.maybe(25, stateless=True)
 
 
+def site_of(choices: bytes) -> Site:
+    return _Builder(choices).build()
+
+
 def sites() -> st.SearchStrategy[Site]:
     """One byte for each choice. Hypothesis mixes the source's constants into integers, so seeds would not last."""
-    return st.binary(min_size=1024, max_size=1024).map(lambda choices: _Builder(choices).build())
+    return st.binary(min_size=CHOICES, max_size=CHOICES).map(site_of)

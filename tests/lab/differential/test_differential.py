@@ -23,7 +23,7 @@ from tests.lab.differential.regressions import ECMP_TO_ROUTER, REGRESSIONS
 from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, Site
 from tests.lab.differential.wire import Seen, Wire
 from tests.lab.labs import Topology
-from tests.lab.workloads.test_internal_load_balancers import has_internal_ipv6
+from tests.lab.workloads.test_internal_load_balancers import capabilities_of
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
@@ -53,8 +53,11 @@ def bench(shared_lab: Lab) -> Bench:
 @pytest.fixture(scope="module")
 def sites(bench: Bench) -> list[Site]:
     generated = generate(SITES or CANDIDATES, SEED)
-    if not has_internal_ipv6(bench.central()):
+    capabilities = capabilities_of(bench.central())
+    if not capabilities.proxies_neighbor_discovery:
         generated = [site.without_internal_address6() for site in generated]
+    if capabilities.arp_proxy_answers_localnet:
+        generated = [site.without_balancers_in_vlans() for site in generated]
     return generated if SITES else most_varied(generated, VARIED_SITES)
 
 

@@ -65,7 +65,7 @@ def test_connections_survive_a_drain_and_the_failback_but_not_without_replicatio
     outcomes += run_event(site, DRAIN, "off", connections=COUNT, idle_s=0)
     assert [outcome.event for outcome in outcomes] == [DRAIN, FAILBACK, DRAIN]
     assert [text for outcome in outcomes for text in (*outcome.failures(), *outcome.doubts())] == []
-    assert outcomes[2].cases["snat-ipv6"].survived >= 4, "those on the other gateway need no replication"
+    assert outcomes[2].cases["snat-receiving"].survived == COUNT // 10, "those on the other gateway need no replication"
 
 
 def test_connections_survive_a_power_loss_the_return_and_a_drain(site: Site) -> None:
@@ -118,7 +118,7 @@ def test_workloads_reach_the_floating_ips_of_both_gateway_ports(site: Site) -> N
             eventually_sync(partial(ping, compute.workload(name), address), within_s=20)
 
 
-def test_snat_address_depends_only_on_the_packet(site: Site) -> None:
+def test_snat_address_depends_only_on_the_two_addresses(site: Site) -> None:
     """No host, kernel or version may choose another gateway port, because that breaks established connections."""
     router = site.api.get(f"/v1/objects/Router/{ROUTER}")
     snat = {UPSTREAM: [router["assigned"]["address"], *router["assigned"]["others"]], UPSTREAM6: router["addresses6"]}
@@ -129,10 +129,9 @@ def test_snat_address_depends_only_on_the_packet(site: Site) -> None:
             for source, target in ((own["assigned"]["address"], UPSTREAM), (own["addresses6"][0], UPSTREAM6)):
                 first_port = 20_000 + 100 * number + 50 * (target == UPSTREAM6)
                 endpoints[name].open("tcp", target, 32, first_port=first_port)
-                expected |= {port: snat[target][port // 2 % 32 % 2] for port in range(first_port, first_port + 32)}
-                endpoints[name].open("udp", target, 4, first_port=first_port + 40, protocol="udp")
+                endpoints[name].open("udp", target, 4, first_port=first_port + 32, protocol="udp")
                 by_address = (int(ip_address(source)) % 8 + int(ip_address(target)) % 8) % 2
-                expected |= dict.fromkeys(range(first_port + 40, first_port + 44), snat[target][by_address])
+                expected |= dict.fromkeys(range(first_port, first_port + 36), snat[target][by_address])
         seen = {}
         for gateway in set(site.placement().values()):
             dump = site.lab.node(gateway).run(["ovs-appctl", "dpctl/dump-conntrack"]).stdout

@@ -1,4 +1,4 @@
-"""An active-active router of an earlier version is not touched by the upgrade, and is converted on request."""
+"""What an upgrade does to the active-active routers of earlier versions."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.hosts.test_upgrade import source_of
+from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import ping
 from tests.lab.gateways.test_replication import lost
 from tests.lab.hosts.test_upgrade import install
@@ -18,8 +19,10 @@ from tests.waiting import eventually_sync
 from ovenbird.model.errors import Refused
 from ovenbird_lab.drill.connections.run import DRAIN, run_event
 from ovenbird_lab.drill.connections.site import (
+    BALANCER,
     COMPUTE,
     LAB_FILE,
+    OUTSIDE,
     ROUTER,
     UPSTREAM,
     UPSTREAM6,
@@ -28,13 +31,15 @@ from ovenbird_lab.drill.connections.site import (
     open_cases,
     prepared_site,
 )
+from ovenbird_lab.drill.connections.traffic import PORT
 from ovenbird_lab.drill.load.testbed import document
 from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.topology(Topology.of(LAB_FILE, agents=False))]
 
-WITH_GATEWAY_ROUTERS = "2bf283df"
+WITH_GATEWAY_ROUTERS, WITH_POLICY_BY_PORT = "2bf283df", "d29fab43"
+INTERNAL = "192.168.1.80"
 TABLES = ("Logical_Router", "Logical_Router_Port", "Logical_Router_Static_Route", "Logical_Router_Policy", "NAT")
 COUNT = 100
 
@@ -42,6 +47,10 @@ COUNT = 100
 def router_rows(site: Site) -> set[str]:
     listings = (site.lab.node("c1").run(["ovn-nbctl", "--format=csv", "list", table]).checked() for table in TABLES)
     return {line for listing in listings for line in listing.stdout.splitlines()}
+
+
+def switch_ports(site: Site) -> list[str]:
+    return site.lab.node("c1").run(["ovn-nbctl", "lsp-list", f"{ROUTER}_transit"]).checked().stdout.splitlines()
 
 
 def unconverted(site: Site) -> list[str]:
@@ -77,8 +86,8 @@ def await_traffic(site: Site) -> None:
             eventually_sync(partial(ping, workload, address), within_s=30)
 
 
-def test_upgrade_keeps_rows_and_connections_until_the_router_is_converted(lab: Lab, tmp_path: Path) -> None:
-    old = Path("/run") / source_of(WITH_GATEWAY_ROUTERS, tmp_path).name
+def site_with_version(lab: Lab, commit: str, tmp_path: Path) -> Site:
+    old = Path("/run") / source_of(commit, tmp_path).name
     for node in lab.nodes.values():
         shutil.copytree(tmp_path / old.name, node.path(str(old)))
     environment = {**lab_node.environment(), "PYTHONPATH": str(old)}
@@ -88,6 +97,33 @@ def test_upgrade_keeps_rows_and_connections_until_the_router_is_converted(lab: L
     await_healthy(lab)
     site = prepared_site(lab, "active-active")
     site.spread()
+    return site
+
+
+def test_upgrade_announces_the_rerouting_and_keeps_the_load_balancers(lab: Lab, tmp_path: Path) -> None:
+    site = site_with_version(lab, WITH_POLICY_BY_PORT, tmp_path)
+    listeners = [{"port": PORT, "targets": [{"port": name} for name in site.targets]}]
+    site.apply(document("LoadBalancer", "internal", {"network": "blue", "address": INTERNAL, "ports": listeners}))
+    site.api.post("/v1/wait", {"timeout_s": 30}, timeout_s=40)
+    plan = partial(ovenbird, "upgrade", "plan", server=lab.central_sockets()[0])
+    assert f"outbound connections of the active-active routers {ROUTER} break once" in plan().out
+
+    with site.endpoints() as endpoints:
+        endpoints["vm1"].open("internal", INTERNAL, 20, first_port=20_000)
+        endpoints[OUTSIDE].open("external", BALANCER, 20, first_port=21_000)
+        endpoints[OUTSIDE].open("external-udp", BALANCER, 20, first_port=22_000, protocol="udp")
+        for host in ("c1", "g1", "g2", COMPUTE):
+            upgrade(site, host)
+        eventually_sync(lambda: any("__neighbors" in line for line in switch_ports(site)), within_s=20)
+        site.api.post("/v1/wait", {"timeout_s": 30}, timeout_s=40)
+        assert lost(endpoints) == {}
+    assert "break once" not in plan().out
+    assert not any("tcp.src[" in row for row in router_rows(site))
+    await_traffic(site)
+
+
+def test_upgrade_keeps_rows_and_connections_until_the_router_is_converted(lab: Lab, tmp_path: Path) -> None:
+    site = site_with_version(lab, WITH_GATEWAY_ROUTERS, tmp_path)
     rows, placement = router_rows(site), site.placement()
     assert any("r1_watch" in row for row in rows)
 

@@ -19,6 +19,7 @@ from tests.lab.workloads.test_load_balancers import checked, cli, shown
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.capabilities import Capabilities
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 
@@ -89,9 +90,9 @@ ovs-vsctl add-port br-int mover -- set Interface mover external_ids:iface-id=mov
 """
 
 
-def has_internal_ipv6(central: Node) -> bool:
+def capabilities_of(central: Node) -> Capabilities:
     version = central.run(["ovsdb-client", "get-schema-version", "unix:/run/ovn/ovnnb_db.sock", "OVN_Northbound"])
-    return Capabilities(version.checked().stdout.strip()).proxies_neighbor_discovery
+    return Capabilities(version.checked().stdout.strip())
 
 
 def balancer(name: str, port: int, *targets: str, target_port: int = 8080, **fields: object) -> str:
@@ -182,7 +183,7 @@ def test_health_check_and_affinity_work_on_an_allocated_address(lab: Lab) -> Non
 def test_ipv6_works_or_is_refused_with_the_reason(lab: Lab) -> None:
     manifest = balancer("dual", 86, "db1", address6=VIP6)
     done = ovenbird("apply", "-f", "-", "--wait", server=lab.central_sockets()[0], given=manifest)
-    if not has_internal_ipv6(lab.node("c1")):
+    if not capabilities_of(lab.node("c1")).proxies_neighbor_discovery:
         assert done.status != 0 and "OVN before 23.09" in done.err
         return
     assert done.status == 0, done
@@ -216,6 +217,36 @@ def test_connections_of_a_client_survive_its_live_migration(lab: Lab) -> None:
         declare(lab, mover("n2"))
         assert streams.silent(within_s=5) == []
     shell(source, "ovs-vsctl --if-exists del-port mover; ip link del mover || :; ip netns del mover")
+
+
+def test_address_with_a_new_owner_works_within_five_seconds(lab: Lab) -> None:
+    """The clients' ARP entries never expire here, so only an announcement can correct them."""
+    address, clients = "192.168.1.50", [workload(lab, name) for name in ("near", "db2")]
+    for client in clients:
+        client.run(["sysctl", "-qw", "net.ipv4.neigh.eth0.delay_first_probe_time=3600"]).checked()
+
+    def attach(name: str) -> None:
+        declare(lab, json.dumps({"kind": "Port", "name": name, "spec": {"network": "blue", "address": address}}))
+        cli(lab, "port", "attach", name, "--node", "n1", "--wait")
+
+    def delete(name: str) -> None:
+        cli(lab, "port", "detach", name)
+        cli(lab, "delete", "port", name)
+
+    def assert_reached(*argv: str) -> None:
+        for client in clients:
+            assert any(client.run(argv).ok for _ in attempts(5, 0.1, strict=True)), client.name
+
+    ping = ("ping", "-c1", "-W0.3", address)
+    attach("first")
+    assert_reached(*ping)
+    delete("first")
+    declare(lab, balancer("second", 80, "db1", address=address))
+    assert_reached("python3", "-c", f"import socket; socket.create_connection(('{address}', 80), 0.3)")
+    cli(lab, "delete", "lb", "second")
+    attach("third")
+    assert_reached(*ping)
+    delete("third")
 
 
 @pytest.mark.parametrize("mode", ["active-active", "gateway-router"])

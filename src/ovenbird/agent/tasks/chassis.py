@@ -34,6 +34,7 @@ from ovenbird.host.workloads.connections import ConntrackUsage
 from ovenbird.host.workloads.declared_port import ObjectWatch
 from ovenbird.host.workloads.guests import GuestBinder
 from ovenbird.host.workloads.migration import MigrationCopier
+from ovenbird.host.workloads.new_owners import NewOwners
 from ovenbird.host.workloads.next_hops import WorkloadHops
 from ovenbird.host.workloads.unbound_guests import UnboundGuests, release_deleted_devices
 from ovenbird.host.workloads.upstream import UpstreamProber
@@ -68,6 +69,7 @@ def workload_section(
         "stray-guests": strays.run,
         "deleted-devices": lambda: release_deleted_devices(chassis, layout),
         "migrations": migrations.run,
+        "new-owners": NewOwners(chassis, Conntrack(chassis, layout), southbound).run,
     }
     if host.uplinks:
         tasks["vlan-checks"] = vlans.run

@@ -17,6 +17,7 @@ from ovenbird.cli.shell.servers import Servers
 from ovenbird.cli.status.wait import finish, wait_until
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable, UserError
+from ovenbird.model.problems import first_few
 from ovenbird.process.waiting import attempts, retry
 
 BOOT_S = 30.0
@@ -42,6 +43,9 @@ def upgrade() -> None:
 def plan(servers: Servers, output: str) -> None:
     """Show the upgrade order, each host's impact and any blockers."""
     seen = _view(servers)
+    if "rerouted" not in seen:  # the server is older than this command
+        routers = servers.client().get("/v1/objects/Router")["objects"]
+        seen["rerouted"] = [router["name"] for router in routers if router["assigned"].get("bfd_failover")]
     emit(seen, output, lambda: "\n".join(as_plan(seen)))
 
 
@@ -197,6 +201,11 @@ def as_plan(seen: Mapping[str, Any]) -> Iterator[str]:
     yield f"\nschemas: {schemas}"
     if seen.get("ovn_path"):
         yield f"OVN: {seen['ovn_path']}"
+    if seen.get("rerouted"):
+        yield (
+            f"impact: outbound connections of the active-active routers {first_few(seen['rerouted'])} break once, "
+            "when a controller of the newer Ovenbird takes over; see `ovenbird docs upgrade#upgrade-only-ovenbird`"
+        )
     yield f"rollback: {seen['way_back']}"
     yield _only_ovenbird(seen) or f"next: `ovenbird upgrade host {left[0]['host']}`"
 

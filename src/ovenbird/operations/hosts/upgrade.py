@@ -25,6 +25,7 @@ from ovenbird.operations.databases.maintenance import cancel_maintenance, check_
 from ovenbird.operations.records import unknown_host
 from ovenbird.operations.runner import Procedure
 from ovenbird.plan.capabilities import untested_releases
+from ovenbird.plan.northbound.reply_routes import former_policies
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
 from ovenbird.plan.operations.upgrade import (
@@ -100,9 +101,16 @@ class HostUpgrade(Procedure):
             "next": next((one.host.name for one in behind), None),
             "under_way": {"host": current.host, "stage": stage_of(current, now).value} if current and now else None,
             "warnings": list(untested_releases(versions[OVN], versions[OVS])),
+            "rerouted": self._rerouted(),
             "way_back": rollback_note(),
             "ovn_path": ovn_path(hosts),
         }
+
+    def _rerouted(self) -> list[str]:
+        """Return the routers whose connections will change their gateway port under a controller of this version."""
+        policies = self.service.nb.index.rows("Logical_Router_Policy")
+        routers = sorted(self.service.store.inventory.of_kind("Router"))
+        return [router for router in routers if not policies.keys().isdisjoint(former_policies(router))]
 
     async def request(self, name: str, *, again: bool, dry_run: bool, force: bool) -> Operation | UpgradeStage:
         """Start to prepare a host, or return its current stage. Raises Refused with all blockers."""

@@ -28,6 +28,7 @@ from ovenbird.plan.admission.allocation import (
     retained_assignment,
 )
 from ovenbird.plan.admission.bgp import RoutedChecks, RoutedPhysnets
+from ovenbird.plan.admission.broken_connections import warn_of_broken_connections
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.host_addresses import HostAddresses, check_new_host_addresses, reserve_host_addresses
@@ -129,6 +130,7 @@ def admit(
     allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
     if not found.problems:
         review(base, _site(draft, underlay_mtu, around), changing, found)
+        warn_of_broken_connections(base, draft, (*changing, *reassigned), around.capabilities, found)
     if found.problems:
         raise bad_input(file, found.problems)
     keys = dict.fromkeys((*requested, *reassigned, *_in_deletion_order(deleted)))

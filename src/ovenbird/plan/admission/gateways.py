@@ -59,14 +59,11 @@ class GatewayChecks:
                 self._check_failover(base.get(bound), declared)
 
     def _check_failover(self, old: Declared | None, new: Declared) -> None:
-        """Warn if an active-active router is converted, or cannot have the usual failover yet."""
+        """Warn if a new active-active router cannot have the usual failover yet."""
         if not isinstance(new.spec, Router) or new.spec.gateways.mode != ACTIVE_ACTIVE:
             return
-        if old and isinstance(old.spec, Router) and old.spec.gateways.mode == ACTIVE_ACTIVE:
-            if is_pinned(old) != is_pinned(new):
-                message = "changing the failover breaks the connections through NAT and load balancers once"
-                self.found.warn(message, FieldRef(new.key, ("gateways", "failover")))
-        elif is_pinned(new) and new.spec.gateways.failover is None:
+        was_active_active = old and isinstance(old.spec, Router) and old.spec.gateways.mode == ACTIVE_ACTIVE
+        if not was_active_active and is_pinned(new) and new.spec.gateways.failover is None:
             message = "some hosts run an older version of Ovenbird, so only the controller will fail this router over"
             hint = "upgrade all hosts, and then see `ovenbird docs gateway-modes#convert-an-active-active-router`"
             self.found.warn(message, FieldRef(new.key, _MODE), hint=hint)

@@ -22,7 +22,7 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.northbound.migration import is_migrating
 from ovenbird.plan.northbound.virtual_ips import holder_keys
-from ovenbird.plan.objects.gateway_ports import gateway_port_count, has_edge_routers, router_of
+from ovenbird.plan.objects.gateway_ports import gateway_port_count, has_edge_routers, is_pinned, router_of
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.load_balancers import is_internal
@@ -127,8 +127,10 @@ def _router_dependents(key: Key, before: Declared | None, after: Declared | None
     yield from (Key("Port", name) for name, *_ in _outgoing(before) ^ _outgoing(after))
     if _router_inputs(before) != _router_inputs(after):
         yield from networks
-        if _router_inputs(before)[:3] != _router_inputs(after)[:3]:
+        is_relocated = _router_inputs(before)[:3] != _router_inputs(after)[:3]
+        if is_relocated:
             yield from (fip.key for fip in view.floating_ips_of(key.name))
+        if is_relocated or ((spec := view.spec(Router, key.name)) and has_edge_routers(spec)):
             yield from (balancer.key for balancer in view.load_balancers_of(key.name))
 
 
@@ -185,15 +187,15 @@ def _inward(declared: Declared | None) -> object:
 def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
     """Return the router settings that its networks, floating IPs and load balancers depend on.
 
-    Floating IPs and load balancers depend only on the first three: existence, external networks and number of edge
-    routers. The others are SNAT, addresses and the redirect type.
+    Floating IPs depend only on the first three: existence, external networks and edge routers. So do load balancers,
+    unless the router has edge routers. The others are SNAT, addresses and the redirect type.
     """
     if declared is None or not isinstance(declared.spec, Router):
         return (False,)
     externals = declared.spec.externals
     if not externals:
         return (True,)
-    edge_routers = gateway_port_count(declared.spec) if has_edge_routers(declared.spec) else 0
+    edge_routers = (gateway_port_count(declared.spec), is_pinned(declared)) if has_edge_routers(declared.spec) else 0
     networks, snat = (
         tuple(gateway_port.network for gateway_port in externals),
         tuple(gateway_port.snat for gateway_port in externals),

@@ -19,7 +19,7 @@ rehash the flows on each change and move unaffected connections (docs/adr/0008-g
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import ip_network
 from typing import Any
 
@@ -28,9 +28,11 @@ from ovenbird.model.ipv6 import PREFIX_LEN, is_link_local, is_within
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Router
 from ovenbird.plan.gateways.dead_next_hops import installed
 from ovenbird.plan.northbound.qos import limits_inbound, mtu_options, qos_rows
-from ovenbird.plan.northbound.reply_routes import internal_traffic_policy, spreading_policies
+from ovenbird.plan.northbound.reply_routes import internal_traffic_policy, next_hop_error_rows, spreading_policies
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import (
+    ALL_EDGES,
+    ALL_EDGES6,
     DISTRIBUTED_ADDRESS,
     DISTRIBUTED_ADDRESS6,
     TRANSIT_PREFIX,
@@ -48,6 +50,7 @@ from ovenbird.plan.objects.mtu import CompileContext, external_gateway_mtu
 from ovenbird.plan.objects.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
 
 ANYWHERE, ANYWHERE6 = "0.0.0.0/0", "::/0"
+_ALL_EDGES_MAC = "03:6f:76:62:69:65"
 SHARED_SWITCH_OPTIONS = {"always_learn_from_arp_request": "false", "dynamic_neigh_routers": "true"}
 """Options for routers that share an external switch, possibly with a thousand routers that they never talk to.
 
@@ -75,9 +78,37 @@ def edge_rows(
     for family in _families(spec, external):
         yield from _route_rows(declared, family, gateway_ports, context.placement.unreachable_hops)
     if not is_pinned(declared):
-        for is_ipv6 in (False, True) if external.cidr6 else (False,):
-            if _has_snat(spec, is_ipv6=is_ipv6):
-                yield from spreading_policies(declared, transit_port_name(declared.name), is_ipv6=is_ipv6)
+        yield from _spreading_rows(declared, spec, external)
+
+
+def _spreading_rows(declared: Declared, spec: Router, external: ExternalNetwork) -> Iterator[NbRow]:
+    """Yield the rows of an active-active router that fails over by BFD."""
+    group = {"name": names.edge_port_group_name(declared.name)}
+    yield _row(declared, "Port_Group", names.edge_port_group(declared.name), group)
+    yield _transit_neighbors(declared, external)
+    for is_ipv6, family in zip((False, True), _families(spec, external), strict=True):
+        if family.outside and _has_snat(spec, is_ipv6=is_ipv6):
+            yield from spreading_policies(declared, is_ipv6=is_ipv6)
+            routes = (route for route in spec.routes if route.is_ipv6 == is_ipv6)
+            yield from next_hop_error_rows(declared, (one for one in routes if one.via not in family.hops_outside))
+
+
+def _transit_neighbors(declared: Declared, external: ExternalNetwork) -> NbRow:
+    """Return a port whose only purpose is that ovn-northd resolves its addresses for the routers on the transit switch.
+
+    `dynamic_neigh_routers` applies to that switch too, where inbound traffic must not depend on a MAC binding in SB.
+    The switch delivers nothing to a port of the type "external". Unlike a Static_MAC_Binding, the port cannot outlast
+    its router, which would stop ovn-northd 23.03.
+    """
+    neighbors = {
+        derived_mac("transit", declared.name): (DISTRIBUTED_ADDRESS, DISTRIBUTED_ADDRESS6),
+        _ALL_EDGES_MAC: (ALL_EDGES, ALL_EDGES6),
+    }
+    count, name = 2 if external.cidr6 else 1, f"{declared.name}__neighbors"
+    addresses = frozenset(" ".join((mac, *both[:count])) for mac, both in neighbors.items())
+    columns = {"name": name, "type": "external", "addresses": addresses, "options": {}}
+    parent = Parent("Logical_Switch", _transit_switch(declared.name), "ports")
+    return _row(declared, "Logical_Switch_Port", row_uuid("Logical_Switch_Port", name), columns, parent)
 
 
 def _has_snat(spec: Router, *, is_ipv6: bool) -> bool:
@@ -154,13 +185,7 @@ def _transit_networks(external: ExternalNetwork, address: str, address6: str) ->
 
 
 def _edge_options(gateway_port: GatewayPort, chassis: str) -> dict[str, str]:
-    options = dict(SHARED_SWITCH_OPTIONS)
-    if gateway_port.pinned:
-        options["chassis"] = chassis
-    else:
-        # The option also applies to the transit switch, where inbound traffic must not depend on a MAC binding in SB.
-        del options["dynamic_neigh_routers"]
-    return options
+    return {**SHARED_SWITCH_OPTIONS, **({"chassis": chassis} if gateway_port.pinned else {})}
 
 
 def _edge_router_row(declared: Declared, gateway_port: GatewayPort, options: dict[str, str]) -> NbRow:
@@ -210,7 +235,9 @@ def _gateway_port_rows(
         columns |= {"ha_chassis_group": names.gateway_group(gateway_port.name), "gateway_chassis": frozenset()}
     yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
     switch = names.external_switch(gateway_port.network)
-    yield _peer(declared, gateway_port.peer, port, switch, {"nat-addresses": "router"}, announced)
+    peer = _peer(declared, gateway_port.peer, port, switch, {"nat-addresses": "router"}, announced)
+    group = Parent("Port_Group", names.edge_port_group(declared.name), "ports")
+    yield peer if gateway_port.pinned else replace(peer, listed=frozenset((group,)))
     yield from qos_rows(declared, qos, switch, gateway_port.peer)
 
 
@@ -267,7 +294,7 @@ def _route_rows(
     declared: Declared, family: _Family, gateway_ports: Sequence[GatewayPort], unreachable: Mapping[str, frozenset[str]]
 ) -> Iterator[NbRow]:
     """Yield the static routes: external destinations via the edge routers, internal ones via the main router."""
-    distributed, port, outward = names.logical_router(declared.name), transit_port_name(declared.name), family.outward
+    distributed, port, outward = names.logical_router(declared.name), names.transit_port(declared.name), family.outward
     external = [(to, via) for to, via in family.routes if via in family.hops_outside]
     # Edge routers never send a destination with next hops on both sides back, because it would loop.
     inward = list(dict.fromkeys(to for to, _ in family.routes if to not in outward))
@@ -305,13 +332,8 @@ def _transit_switch(router: str) -> str:
     return row_uuid("Logical_Switch", f"{router}_transit")
 
 
-def transit_port_name(router_name: str) -> str:
-    """Return the name of a router's transit port. The double underscore prevents collisions with other ports."""
-    return f"{router_name}__transit"
-
-
 def _transit_port(declared: Declared, router_name: str, router: str, networks: frozenset[str]) -> Iterator[NbRow]:
-    port = transit_port_name(router_name)
+    port = names.transit_port(router_name)
     columns: dict[str, Any] = {
         "name": port,
         "mac": derived_mac("transit", router_name),

@@ -20,7 +20,7 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
 from ovenbird.plan.objects.load_balancers import balancers_in, own_addresses
 from ovenbird.plan.objects.mtu import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
-from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.objects.rows import BALANCERS, HAS_BALANCERS, OWNER, NbRow, Parent, row_uuid
 
 RA_MAX_INTERVAL_S = "60"
 """A starting workload sends a solicitation. Periodic advertisements are for workloads older than the prefix."""
@@ -248,6 +248,8 @@ def _attachment_rows(
         addresses.append(f"{router_address6(spec.cidr6)}/{PREFIX_LEN}")
     mtu = internal_gateway_mtu(spec, router_spec, context)
     is_proxy_harmful = spec.physnet is not None and context.capabilities.arp_proxy_answers_localnet
+    proxy = {} if is_proxy_harmful else _arp_proxy(declared, inventory)
+    announced = {HAS_BALANCERS: "true", BALANCERS: f"{router_port_mac(declared)} {proxy['arp_proxy']}"} if proxy else {}
     return [
         NbRow(
             "Logical_Router_Port",
@@ -271,8 +273,8 @@ def _attachment_rows(
                 "name": peer,
                 "type": "router",
                 "addresses": frozenset(("router",)),
-                "options": {"router-port": port, **({} if is_proxy_harmful else _arp_proxy(declared, inventory))},
-                "external_ids": owner,
+                "options": {"router-port": port, **proxy},
+                "external_ids": owner | announced,
             },
             declared.key,
             Parent("Logical_Switch", names.network_switch(declared.name), "ports"),

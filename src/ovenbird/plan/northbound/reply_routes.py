@@ -4,9 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
+from ovenbird.model.objects.kinds import (
+    Declared,
+    ExternalNetwork,
+    FloatingIP,
+    Key,
+    LoadBalancer,
+    Network,
+    Port,
+    Route,
+    Router,
+)
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import (
+    ALL_EDGES,
+    ALL_EDGES6,
     GatewayPort,
     floating_ip_gateway_port,
     gateway_port_count,
@@ -15,17 +27,22 @@ from ovenbird.plan.objects.gateway_ports import (
     transit_address,
     transit_address6,
 )
-from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import port_address6
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
-_INTERNAL_PRIORITY, _PIN_PRIORITY, _BY_PORT_PRIORITY, _BY_ADDRESS_PRIORITY = 2000, 1000, 600, 500
+_INTERNAL_PRIORITY, _ERROR_PRIORITY, _PIN_PRIORITY, _LISTENER_PRIORITY, _BY_ADDRESS_PRIORITY = (
+    2000,
+    1100,
+    1000,
+    900,
+    500,
+)
 """Policy priorities. The higher one is evaluated first."""
-_PORT_BITS, _PORT_VALUES = "[1..5]", 32
-"""Bit 0 is left out, because Linux chooses even source ports."""
+_FORMER_BY_PORT_PRIORITY = 600
 _ADDRESS_BITS, _ADDRESS_VALUES = "[0..2]", 8
+_ICMP_ERRORS = {"ip4": "icmp4.type == {3, 11, 12}", "ip6": "icmp6.type == {1, 2, 3, 4}"}
 
 
 def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Iterable[str]) -> Iterator[NbRow]:
@@ -44,8 +61,13 @@ def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Ite
 
 
 def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> Iterator[NbRow]:
-    """Yield the policies that send the targets' replies through the first edge router, which has the VIP."""
-    for name in target_ports(spec):
+    """Yield the rows that send the targets' replies through the first edge router, which has the VIP.
+
+    They match the source port, so that the connections which a workload opens keep their edge router while it becomes
+    a target or ceases to be one. For TCP they match no address, so that a removed target can finish.
+    """
+    rows: dict[str, NbRow] = {}
+    for name, number in ((one.port, one.target_port or each.port) for each in spec.ports for one in each.targets):
         router_name = router_between(spec.network, name, inventory)
         router = inventory.get(Key("Router", router_name)) if router_name else None
         port = inventory.get(Key("Port", name))
@@ -53,7 +75,61 @@ def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: Invent
             continue
         for ipv6 in (False, True) if spec.address6 else (False,):
             if address := target_address(port, inventory, ipv6=ipv6):
-                yield _pin(declared, router.name, name, address, next(gateway_ports_of(router)))
+                rows |= {row.uuid: row for row in _target_rows(declared, router, name, address, spec.protocol, number)}
+    return iter(rows.values())
+
+
+def _target_rows(
+    declared: Declared, router: Declared, port: str, address: str, protocol: str, number: int
+) -> Iterator[NbRow]:
+    first = next(gateway_ports_of(router))
+    if first.pinned:  # ECMP spreads its other connections, and is less stable than this
+        yield _pin(declared, router.name, port, address, first)
+        return
+    source = _ip(address) if protocol == "tcp" else f"{_ip(address)}.src == {address}"
+    match = f"{_outbound(router)} && {source} && {protocol}.src == {number}"
+    columns = _reroute(_LISTENER_PRIORITY, match, _edge_address(first, address))
+    yield _policy(declared, router.name, f"{declared.key} {match}", columns)
+    yield from ambiguous_error_rows(declared, router, address)
+
+
+def ambiguous_error_rows(declared: Declared, router: Declared, address: str) -> Iterator[NbRow]:
+    """Yield the rows that give the ICMP errors of a workload to all edge routers.
+
+    A target or a next hop has connections on several of them, and OVN cannot match the packet that an error quotes.
+    The one that knows the connection translates the error. An ACL drops the other copies.
+    """
+    is_ipv6 = ":" in address
+    outward = router.spec.external if isinstance(router.spec, Router) else None
+    if outward is None or not (outward.snat6 if is_ipv6 else outward.snat):
+        return
+    errors = f"{_ip(address)}.src == {address} && {_ICMP_ERRORS[_ip(address)]}"
+    columns = _reroute(_ERROR_PRIORITY, f"{_outbound(router)} && {errors}", ALL_EDGES6 if is_ipv6 else ALL_EDGES)
+    yield _policy(declared, router.name, f"{declared.key} errors {address}", columns)
+    yield _edge_acl(declared, router, address, "drop")
+
+
+def next_hop_error_rows(router: Declared, routes: Iterable[Route]) -> Iterator[NbRow]:
+    """Yield the rows for the ICMP errors of the workloads that are the next hops of these routes."""
+    for via, is_translated in sorted({(route.via, bool(route.snat)) for route in routes}):
+        if is_translated:
+            yield from ambiguous_error_rows(router, router, via)
+        else:  # the errors about this prefix have no translation
+            yield _edge_acl(router, router, via, "allow")
+
+
+def _edge_acl(declared: Declared, router: Declared, address: str, action: str) -> NbRow:
+    """Return an ACL for the ICMP errors that leave an edge router with an internal source address."""
+    group, family = names.edge_port_group_name(router.name), _ip(address)
+    columns = {
+        "direction": "from-lport",
+        "priority": 1 if action == "drop" else 2,
+        "match": f"inport == @{group} && {family}.src == {address} && {_ICMP_ERRORS[family]}",
+        "action": action,
+        "external_ids": {OWNER: str(declared.key)},
+    }
+    uuid = row_uuid("ACL", f"{declared.key} errors {address} {action}")
+    return NbRow("ACL", uuid, columns, declared.key, Parent("Port_Group", names.edge_port_group(router.name), "acls"))
 
 
 def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> str:
@@ -82,37 +158,46 @@ def internal_traffic_policy(
         yield _policy(declared, router.name, f"{router.name} inside {cidr}", columns)
 
 
-def spreading_policies(router: Declared, transit_port: str, *, is_ipv6: bool) -> Iterator[NbRow]:
+def spreading_policies(router: Declared, *, is_ipv6: bool) -> Iterator[NbRow]:
     """Yield the policies that choose the edge router for outbound traffic, which decides its SNAT address.
 
     ECMP chooses by the datapath's hash, which is not a function of the packet. On Linux 6.1 it is the hash of a
     container's socket, which changes at a retransmission, and every kernel has its own key, so it changes when a
-    virtual machine migrates. These policies override that choice with a few header bits: the source port of TCP, and
-    the addresses of other protocols, whose fragments have no ports.
+    virtual machine migrates. These policies override that choice with a few bits of both addresses. A server therefore
+    sees one address of a workload, in all its connections, fragments and ICMP errors.
 
     A change to these matches would break the connections of existing routers.
     """
     family = "ip6" if is_ipv6 else "ip4"
-    outbound = f'outport == "{transit_port}" && {family}'
     gateway_ports = tuple(gateway_ports_of(router))
     count = len(gateway_ports)
     for index, gateway_port in enumerate(gateway_ports):
-        by_port = f"tcp.src{_PORT_BITS} == {_value_set(range(index, _PORT_VALUES, count))}"
-        address_terms = []
+        terms = []
         for source in range(_ADDRESS_VALUES):
             destinations = _value_set(range((index - source) % count, _ADDRESS_VALUES, count))
-            address_terms.append(
-                f"({family}.src{_ADDRESS_BITS} == {source} && {family}.dst{_ADDRESS_BITS} == {destinations})"
-            )
+            terms.append(f"({family}.src{_ADDRESS_BITS} == {source} && {family}.dst{_ADDRESS_BITS} == {destinations})")
         next_hop = transit_address6(gateway_port.number) if is_ipv6 else transit_address(gateway_port.number)
-        for priority, match in ((_BY_PORT_PRIORITY, by_port), (_BY_ADDRESS_PRIORITY, " || ".join(address_terms))):
-            columns = {
-                "priority": priority,
-                "match": f"{outbound} && ({match})",
-                "action": "reroute",
-                "nexthops": frozenset((next_hop,)),
-            }
-            yield _policy(router, router.name, f"{gateway_port.name} spread {family} {priority}", columns)
+        columns = _reroute(_BY_ADDRESS_PRIORITY, f"{_outbound(router)} && {family} && ({' || '.join(terms)})", next_hop)
+        yield _policy(router, router.name, f"{gateway_port.name} spread {family} {_BY_ADDRESS_PRIORITY}", columns)
+
+
+def former_policies(router: str) -> list[str]:
+    """Return the UUIDs of policies by which earlier versions spread a router's TCP connections by their ports."""
+    identities = (f"{router}_1 spread {family} {_FORMER_BY_PORT_PRIORITY}" for family in ("ip4", "ip6"))
+    return [row_uuid("Logical_Router_Policy", identity) for identity in identities]
+
+
+def _outbound(router: Declared) -> str:
+    return f'outport == "{names.transit_port(router.name)}"'
+
+
+def _reroute(priority: int, match: str, next_hop: str) -> dict[str, object]:
+    return {"priority": priority, "match": match, "action": "reroute", "nexthops": frozenset((next_hop,))}
+
+
+def _edge_address(gateway_port: GatewayPort, like: str) -> str:
+    """Return an edge router's transit address in the family of another address."""
+    return transit_address6(gateway_port.number) if ":" in like else transit_address(gateway_port.number)
 
 
 def _value_set(values: Iterable[int]) -> str:
@@ -125,14 +210,7 @@ def _has_several_edge_routers(router: Declared) -> bool:
 
 def _pin(declared: Declared, router: str, port: str, address: str, gateway_port: GatewayPort) -> NbRow:
     is_ipv6 = ":" in address
-    columns = {
-        "priority": _PIN_PRIORITY,
-        "match": f"{_ip(address)}.src == {address}",
-        "action": "reroute",
-        "nexthops": frozenset(
-            (transit_address6(gateway_port.number) if is_ipv6 else transit_address(gateway_port.number),)
-        ),
-    }
+    columns = _reroute(_PIN_PRIORITY, f"{_ip(address)}.src == {address}", _edge_address(gateway_port, address))
     return _policy(declared, router, f"{declared.key} {port} IPv6" if is_ipv6 else f"{declared.key} {port}", columns)
 
 

@@ -149,6 +149,8 @@ TRANSIT = "169.254.64.0/28"
 """Link-local (RFC 3927), and clear of the metadata address 169.254.169.254."""
 TRANSIT_PREFIX = 28
 DISTRIBUTED_ADDRESS = "169.254.64.1"
+ALL_EDGES, ALL_EDGES6 = "169.254.64.13", "fd6f:7665:6e62:40::d"
+"""The next hops that stand for all edge routers. Their MAC address is a multicast address."""
 WATCH_ADDRESS = "169.254.64.14"
 TRANSIT6 = "fd6f:7665:6e62:40::/64"
 """Unique local (RFC 4193). Link-local addresses would do for routes, but ICMP errors are sent from a port's address."""

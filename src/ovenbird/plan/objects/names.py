@@ -62,6 +62,21 @@ def edge_port(gateway_port: str, external: str) -> str:
     return f"{gateway_port}_gw_{external}"
 
 
+def transit_port(router: str) -> str:
+    """Return the name of a router's transit port. The double underscore prevents collisions with other ports."""
+    return f"{router}__transit"
+
+
+def edge_port_group_name(router: str) -> str:
+    """Return the name of the port group that has the peers of an active-active router's gateway ports."""
+    return f"edges_{router.replace('-', '_')}"
+
+
+def edge_port_group(router: str) -> str:
+    """Return the UUID of that port group."""
+    return row_uuid("Port_Group", f"Router/{router} edges")
+
+
 def watch_port(gateway_port: str) -> str:
     """Return the name of the port that enables BFD for the gateways of a gateway router. It forwards no traffic."""
     return f"{gateway_port}__watch"

@@ -31,6 +31,11 @@ ANNOUNCED6 = "ovenbird-announced6"
 
 ovn-northd copies it to SB, where OVN itself lists only the IPv4 addresses (ovn-sb(5), Port_Binding.nat_addresses).
 """
+HAS_BALANCERS, BALANCERS = "ovenbird-has-balancers", "ovenbird-balancers"
+"""external_ids keys of a router port's peer in a Network with load balancers: "true", and "MAC ADDRESS...".
+
+Hosts select these ports in SB by the first, because a monitor condition needs the whole value.
+"""
 PARTITIONED_KEY = "ovenbird-apart"
 """external_ids key of a watch port's group: the partitioned gateway pairs with their reasons, separated by "; "."""
 UNREACHABLE_HOPS_KEY = "ovenbird-silent"

@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, Network, Port, Router
-from ovenbird.plan.northbound.edge_routers import transit_port_name
 from ovenbird.plan.northbound.reply_routes import target_address
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of, router_of
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import gateway_port_address6
+from ovenbird.plan.objects.names import transit_port
 from ovenbird.plan.objects.route_snat import route_translation, source_translation
 from ovenbird.plan.trace.drops import is_looping
 from ovenbird.plan.trace.endpoints import Endpoint, external_of, is_in, route_to
@@ -80,7 +80,7 @@ class Gaps:
             action = f"ct_lb(backends={','.join(self.backends)});"
         else:
             return
-        is_returned = last.inport == transit_port_name(last.datapath)
+        is_returned = last.inport == transit_port(last.datapath)
         added = (_step(last, "lr_in_dnat", action), *(self._source_nat(last) if is_returned else ()))
         yield self._from_transit((*steps, *added))
 
@@ -88,8 +88,8 @@ class Gaps:
         """Deliver a packet from a gateway router to its distributed router, which would answer its ARP request."""
         last = steps[-1]
         chosen = next((step for step in reversed(steps) if "outport = " in step.action_text), last)
-        if router_of(last.datapath) != last.datapath and transit_port_name(last.datapath) in chosen.action_text:
-            is_returned = last.inport == transit_port_name(last.datapath)
+        if router_of(last.datapath) != last.datapath and transit_port(last.datapath) in chosen.action_text:
+            is_returned = last.inport == transit_port(last.datapath)
             yield self._from_transit((*steps, *(self._source_nat(last) if is_returned else ())))
 
     def _from_transit(self, steps: tuple[Step, ...]) -> Continuation:
@@ -100,7 +100,7 @@ class Gaps:
         # ovn-trace has not shown which of a load balancer's targets it chose, so choose the first.
         if targets := [each for step in steps for each in backends(step)]:
             packet = balanced_to(packet, targets[0])
-        return Continuation(steps, replace(packet, inport=transit_port_name(router), from_mac=from_mac, to_mac=to_mac))
+        return Continuation(steps, replace(packet, inport=transit_port(router), from_mac=from_mac, to_mac=to_mac))
 
     def _bridged_to_floating_ip(self, steps: Sequence[Step]) -> Iterator[Continuation]:
         """Skip SNAT for a router's own floating IP, if the gateway receives the packet from the external network."""

@@ -18,7 +18,7 @@ USERSPACE_SHARE = 0.99
 """The share that must survive a power loss with the userspace datapath, whose dumps get rarer as its table grows."""
 SURVIVES_BY_CHANCE = frozenset({"snat-receiving"})
 """Without replication, an acknowledgment that is under way can recreate the translation."""
-SPREAD_BY_ADDRESS = frozenset({"snat-udp", "snat-udp-ipv6"})
+SPREAD_BY_ADDRESS = frozenset({"snat-ipv6", "snat-udp-ipv6"})
 """An active-active router sends such a case through one gateway port, which may be the one that does not move."""
 
 

@@ -37,7 +37,7 @@ BALANCER, BALANCER6, FORWARDED_PORT = "172.16.0.100", "2001:db8::2", 2222
 READY_S, POLL_S = 120.0, 0.2
 ACTIVE_STANDBY = "active-standby"
 SEPARATE_TARGETS = ("web1", "web2")
-"""An active-active router sends all traffic of a target through its first gateway port, so clients must be others."""
+"""With an active-active router, vm1 and web1 reach the upstream through the first gateway port, and vm2 the second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +208,9 @@ def open_cases(endpoints: dict[str, Endpoint], connections: int) -> None:
     first_ports = {case.name: FIRST_PORT + at * count for at, case in enumerate(CASES)}
     for case in CASES:
         how = {"first_port": first_ports[case.ports_of or case.name], "port": case.port}
-        endpoints[case.client].open(case.name, case.address, count, protocol=case.protocol, **how)
+        is_spread = case.ports_of and SEPARATE_TARGETS[0] in endpoints
+        client = SEPARATE_TARGETS[0] if is_spread else case.client  # ports collide only on the same gateway port
+        endpoints[client].open(case.name, case.address, count, protocol=case.protocol, **how)
 
 
 def _succeeds(workload: Workload, argv: list[str]) -> bool:

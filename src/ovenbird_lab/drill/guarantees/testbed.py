@@ -16,7 +16,8 @@ from ovenbird_lab.lab.spec import parse
 from ovenbird_lab.lab.topology import ACTIVE_BACKUP, OUTSIDE, PHYSNET, RAFT, ROUTED_PHYSNET, LabSpec
 
 EXTERNAL, VLAN_ID = "public", 100
-NEXT_HOP, NEXT_HOP6, BEHIND_BGP = "172.16.0.254", "2001:db8::fe", "192.0.2.1"
+NEXT_HOP, NEXT_HOP6, BEHIND_BGP = "172.16.0.254", "2001:db8::fe", "192.0.2.2"
+"""The active-active router sends its client's packets to even IPv4 addresses through its first gateway port."""
 DISTRIBUTED_ADDRESS = "172.16.0.9"
 BYSTANDER = "bystander"
 """A workload on the gateway that fails, if that has all roles. Its traffic is not measured."""

@@ -1,7 +1,7 @@
 """A second testbed router whose gateway ports are on edge routers, with many flows through them.
 
 All objects are named `drill-mode...` and are removed with the testbed (`testbed.tear_down`). Each flow goes to a
-different address on the upstream host, because UDP flows are spread over the gateway ports by address.
+different address on the upstream host, because flows are spread over the gateway ports by address.
 `drill.record.streams` evaluates the result.
 """
 

@@ -1,0 +1,70 @@
+"""Announces the addresses of this host's workloads when they come up, and tells them those of new load balancers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.conntrack.table import UNAVAILABLE, Conntrack
+from ovenbird.host.wire.arp_probe import Target, request
+from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, THROUGH_TABLES, Message, packet_out
+from ovenbird.ovsdb import Client, Replica
+from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.objects.rows import HAS_BALANCERS
+from ovenbird.plan.workloads.new_owners import Ownership, ownerships
+
+DELAYS_S = (0.2, 2.0)
+"""The second announcement is for an ovn-controller that has installed its flows late."""
+RETRY_S = 1.0
+_TABLES = {"Port_Binding": ("logical_port", "datapath", "mac", "up", "external_ids")}
+
+
+class NewOwners:
+    """Sends what `plan.workloads.new_owners` decides. An agent that starts announces nothing that was up before."""
+
+    def __init__(self, chassis: Chassis, conntrack: Conntrack, southbound: Client) -> None:
+        self._chassis = chassis
+        self._conntrack = conntrack
+        self._southbound = southbound
+
+    async def run(self) -> None:
+        """Follow the bindings until cancelled."""
+        await self._chassis.settled.wait()
+        async with Replica(self._southbound, _TABLES, where=self._where()) as replica, asyncio.TaskGroup() as group:
+            group.create_task(self._follow_switch(replica))
+            known: set[Ownership] | None = None
+            async for _ in replica.changes():
+                before, known = known, ownerships(replica.table("Port_Binding").values())
+                if before is not None and known - before:
+                    group.create_task(self._announce(known - before))
+
+    def _where(self) -> dict[str, list[Condition]]:
+        ports = sorted(self._chassis.workloads())
+        conditions: list[Condition] = [("logical_port", "==", name) for name in ("", *ports)]
+        if ports:
+            conditions.append(("external_ids", "includes", {HAS_BALANCERS: "true"}))
+        return {"Port_Binding": conditions}
+
+    async def _follow_switch(self, bindings: Replica) -> None:
+        while True:
+            if (switch := self._chassis.replica) is not None:
+                async for _ in switch.changes():
+                    bindings.set_where(self._where())
+            await asyncio.sleep(RETRY_S)
+
+    async def _announce(self, new: Collection[Ownership]) -> None:
+        for delay_s in DELAYS_S:
+            await asyncio.sleep(delay_s)
+            with suppress(*UNAVAILABLE):  # the entries expire by themselves
+                await self._conntrack.send(list(self._messages(new)))
+
+    def _messages(self, new: Collection[Ownership]) -> Iterator[Message]:
+        interfaces = self._chassis.workloads()
+        numbers = {port: self._chassis.port_number(interfaces.get(port, "")) for port in {one.port for one in new}}
+        for one in new:
+            if number := numbers[one.port]:
+                frame = request(Target(one.address), bytes.fromhex(one.mac.replace(":", "")), sender=one.address)
+                in_port, out_port = (number, THROUGH_TABLES) if one.is_own else (CONTROLLER, number)
+                yield PACKET_OUT, packet_out(in_port, frame, out_port)
