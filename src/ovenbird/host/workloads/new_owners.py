@@ -57,7 +57,7 @@ class NewOwners:
     async def _announce(self, new: Collection[Ownership]) -> None:
         for delay_s in DELAYS_S:
             await asyncio.sleep(delay_s)
-            with suppress(*UNAVAILABLE):  # the entries expire by themselves
+            with suppress(*UNAVAILABLE):  # the entries expire anyway
                 await self._conntrack.send(list(self._messages(new)))
 
     def _messages(self, new: Collection[Ownership]) -> Iterator[Message]:
