@@ -55,6 +55,8 @@ def _towards(site: Site, other: Site) -> Iterator[Edit]:
 
 def _changed(own: Spec, theirs: Spec) -> Iterator[tuple[str, Spec]]:
     for field in sorted(field for field in {*own, *theirs} if own.get(field) != theirs.get(field)):
+        if field in NESTED and not (field in own and field in theirs):
+            continue  # the upstream router has routes for the site as it is
         if field in NESTED:
             yield from (
                 (f"{field}.{inner}", own | {field: spec}) for inner, spec in _changed(own[field], theirs[field])
