@@ -128,6 +128,7 @@ nav:
           - OvenbirdRouterDown: runbooks/OvenbirdRouterDown.md
           - OvenbirdSeveralLeaders: runbooks/OvenbirdSeveralLeaders.md
           - OvenbirdStatusUnknown: runbooks/OvenbirdStatusUnknown.md
+          - OvenbirdTunnelKeysExpire: runbooks/OvenbirdTunnelKeysExpire.md
   - Reference:
       - reference/cli.md
       - reference/api.md

@@ -144,6 +144,15 @@ groups:
           description: "No traffic passes between these hosts, because their tunnel never falls back to plaintext."
           page: docs/runbooks/OvenbirdNoTunnelKeys.md
 
+      - alert: OvenbirdTunnelKeysExpire
+        expr: max without (instance) (ovenbird_ipsec_keys_not_renewed) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.host }} cannot replace its IPsec keys with {{ $labels.peer }}: {{ $labels.reason }}. Run `ovenbird status`."
+          description: "Traffic still passes. It stops within a day, or when one of these hosts reboots."
+          page: docs/runbooks/OvenbirdTunnelKeysExpire.md
+
       - alert: OvenbirdLoadBalancerDown
         expr: max without (instance) (ovenbird_load_balancer_down{cause="cluster"}) == 1
         for: 1m

@@ -2,8 +2,8 @@
 
 The metrics are the product's own; only the waiting times are shorter (see `shorten_waits`). A case ends when all
 expected alerts fire and no other is pending. An alert that is pending for a while and then clears, as it would in
-production, does not count. `scripts/alerts` runs these tests. OvenbirdNoTunnelKeys needs the kernel datapath, so
-tests/kernel/ipsec checks its metric instead.
+production, does not count. `scripts/alerts` runs these tests. The alerts about IPsec keys need the kernel datapath, so
+tests/kernel/ipsec checks their metrics instead.
 """
 
 from __future__ import annotations

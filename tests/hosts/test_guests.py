@@ -21,7 +21,7 @@ PACKAGES = (
 )  # fmt: skip
 ADDRESS = "192.168.1.30"
 PORT = f"""
-{{kind: SecurityGroup, name: web, spec: {{in: [{{protocol: icmp, from: [192.168.2.13/32]}}]}}}}
+{{kind: SecurityGroup, name: web, spec: {{in: [{{from: [192.168.2.13/32]}}]}}}}
 ---
 kind: Port
 name: web1
@@ -45,6 +45,8 @@ ip link set eth0 up
 udhcpc -i eth0 -s /lease -t 100 -T 1
 until ping -c1 -W1 192.168.2.13; do sleep 1; done
 sleep 1000000 | nc 192.168.2.13 8000 > /dev/null &
+nc -ll -p 23 -e sh &
+httpd -p 8080 -h /
 exec sleep 1000000
 END
 cat > lease << 'END'
@@ -56,7 +58,20 @@ find . | cpio --quiet -o -H newc | gzip -1 > /srv/initrd
 cp /boot/vmlinuz-* /srv/kernel
 chmod 644 /srv/kernel /srv/initrd
 """
-"""Creates a minimal guest system with Debian's kernel that runs a DHCP client and one download from vm3."""
+"""Creates a minimal guest system with Debian's kernel. It has a download from vm3, a shell and a web server."""
+FEATURES = """
+kind: Network
+name: blue
+spec: {cidr: 192.168.1.0/24, router: r1, cidr6: '2001:db8:1::/64', dns: [172.16.0.254], domain: blue.example}
+---
+{kind: SecurityGroup, name: web, spec: {in: [{protocol: any}]}}
+---
+{kind: Port, name: db, spec: {network: blue, address: 192.168.1.50, holders: [web1]}}
+---
+kind: LoadBalancer
+name: web
+spec: {network: public, address: 172.16.0.150, ports: [{port: 80, targets: [{port: web1, target_port: 8080}]}]}
+"""
 SETTINGS = """
 user = "root"
 group = "root"
@@ -144,3 +159,27 @@ def test_guest_keeps_its_port_security_group_and_download_across_a_live_migratio
     declare(trio)
     assert "running" in h2.do("virsh", "domstate", "web1")
     assert port_works(trio)
+    verify_as_the_manual_says(trio)
+
+
+def in_guest(trio: Trio, command: str) -> str:
+    script = f"(echo '{command} 2>&1; exit'; sleep 5) | ip netns exec vm3 busybox nc {ADDRESS} 23"
+    return trio.machines["h3"].do("sh", "-c", script, timeout_s=60)
+
+
+def verify_as_the_manual_says(trio: Trio) -> None:
+    """Run the Verification of the pages about workloads, networks, DNS, IPv6, virtual IPs and load balancers."""
+    h1, h3 = trio.machines["h1"], trio.machines["h3"]
+    h1.do("sh", "-c", f'echo "{FEATURES}" | ovenbird apply --wait -f -', timeout_s=120)
+    assert re.search(r"web1 +h2 +guest +attached", h1.do("ovenbird", "port", "list"))
+    assert "inside the guest" in h1.run("ovenbird", "port", "exec", "web1", "--", "true").stderr
+
+    assert "192.168.1.11" in in_guest(trio, "nslookup -type=a vm1.blue.example 172.16.0.254")
+    eventually_sync(lambda: "2001:db8:1:" in in_guest(trio, "ip -6 address show dev eth0"), within_s=70)
+    eventually_sync(lambda: h1.run("ovenbird", "check", "connectivity", "web1", timeout_s=60).ok, within_s=70)
+    assert "web1" in h1.do("ovenbird", "check", "connectivity", timeout_s=60)
+
+    in_guest(trio, "ip address add 192.168.1.50/32 dev eth0; arping -c1 -U -I eth0 -s 192.168.1.50 192.168.1.50")
+    eventually_sync(lambda: trio.ping("vm3", "192.168.1.50"), within_s=10)
+    assert "web1" in h1.do("ovenbird", "describe", "lb", "web")
+    assert "udhcpc" in h3.do("ip", "netns", "exec", "vm3", "busybox", "wget", "-qO-", "http://172.16.0.150/init")

@@ -86,4 +86,4 @@ def test_refusals_units_and_authentication_between_both_releases(machines: list[
         machine.path("/var/lib/ovenbird/ipsec-policies").write_text(policy_changes(IpsecStage.ON))
     reboot(machines)
     for machine in machines:
-        assert read_policies(machine.do("ip", "xfrm", "policy")) == {"in", "out"}
+        assert read_policies(machine.do("ip", "xfrm", "policy")) == {"in", "out", "fwd", "errors"}

@@ -246,6 +246,8 @@ class Progress(Reply):
     waits: bool
     """Whether to pause before the next request."""
     is_over: bool
+    steps: NotRequired[list[str]]
+    """What a dry run would do."""
 
 
 class UpgradeStage(Reply):

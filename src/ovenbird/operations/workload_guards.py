@@ -12,12 +12,13 @@ from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects.kinds import Port
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.plan.admission.uplinks import HostLinks
-from ovenbird.plan.objects.change import Admission
+from ovenbird.plan.objects.change import Admission, new_underlay_mtu
 from ovenbird.plan.workloads.disruptions import disruptions_of
 from ovenbird.plan.workloads.guard import OVERRIDE, Disruptions, attach_refusal, change_refusal
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 from ovenbird.plan.workloads.warnings import (
     Outdated,
+    foreign_mtu_warnings,
     guest_warnings,
     newly_tracked,
     outdated_settings,
@@ -91,6 +92,7 @@ class WorkloadWarnings:
         self._service = service
         self._ports: dict[str, str] = {}
         self._outdated: tuple[Outdated, ...] = ()
+        self._lowered_mtu = 0
 
     def after(self, guard: Guard | None) -> Guard:
         """Return a guard that runs another one, and then inspects the change."""
@@ -100,16 +102,19 @@ class WorkloadWarnings:
                 guard(admission)
             old = self._service.store.state.inventory
             self._ports = newly_tracked(admission, old)
-            self._outdated = tuple(outdated_settings(admission, old, self._service.cluster.underlay_mtu))
+            mtu = self._service.cluster.underlay_mtu
+            self._outdated = tuple(outdated_settings(admission, old, mtu))
+            self._lowered_mtu = new if (new := new_underlay_mtu(admission.effective, mtu)) < mtu else 0
 
         return inspect
 
     def found(self) -> tuple[Problem, ...]:
         """Return the warnings about the change that was inspected last."""
-        if not self._ports and not self._outdated:
+        if not (self._ports or self._outdated or self._lowered_mtu):
             return ()
         running = self._service.running.now()
-        return (*tracking_warnings(self._ports, running), *guest_warnings(self._outdated, running))
+        foreign = foreign_mtu_warnings(self._lowered_mtu, running) if self._lowered_mtu else ()
+        return (*tracking_warnings(self._ports, running), *guest_warnings(self._outdated, running), *foreign)
 
 
 async def require_no_guest(service: ControllerService, port: str, node: str) -> None:

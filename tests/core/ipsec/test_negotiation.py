@@ -16,7 +16,7 @@ from ovenbird.plan.ipsec.negotiation import (
     Peer,
     decide,
 )
-from ovenbird.plan.ipsec.strongswan import Session
+from ovenbird.plan.ipsec.strongswan import Session, read_session
 from ovenbird.plan.ipsec.xfrm import KernelSa
 
 OWN, PEER = "10.0.0.1", "10.0.0.2"
@@ -86,3 +86,21 @@ def test_hosts_that_refuse_do_not_keep_the_others_waiting() -> None:
         assert len(decision.start) == STARTS_PER_PASS
         started.update(decision.start)
     assert len(started) == len(peers)
+
+
+def test_session_that_cannot_rekey_is_replaced_and_reported() -> None:
+    stuck, decision, started_s = replace(session(1, 5000), is_rekeying=True), Decision(), []
+    for now_s in range(0, 20, 2):
+        attempts = [Session(id="2", connection="h2_now")] * len(started_s)
+        decision = decide(seen(stuck, *attempts, now_s=now_s), decision)
+        started_s += [now_s] * len(decision.start)
+        assert (decision.end, decision.delete, decision.is_settled) == ([], set(), False)
+    assert (started_s, decision.overdue(18)) == ([10], {"h2": NO_ANSWER})
+    assert decide(seen(session(1, 5020), now_s=20), decision) == Decision()
+
+
+@pytest.mark.parametrize(("ike", "child"), [("REKEYING", "INSTALLED"), ("ESTABLISHED", "REKEYING")])
+def test_rekeying_session_has_the_age_of_its_keys(ike: str, child: str) -> None:
+    children = {"geneve-1": {"state": child, "spi-in": "01", "spi-out": "01", "install-time": "5000"}}
+    listed = {"uniqueid": "1", "state": ike, "local-host": OWN, "remote-host": PEER, "child-sas": children}
+    assert read_session("h2_now", listed | {"initiator": "yes"}) == replace(session(1, 5000), is_rekeying=True)

@@ -52,6 +52,7 @@ def test_next_stage(stage: IpsecStage, target: IpsecStage, facts: HostFacts | No
         (replace(CLUSTER, declared=False), FIT, "h1", "cluster file"),
         (replace(CLUSTER, underlay_mtu=1501), FIT, "h1", "from 1537 to 1538"),
         (CLUSTER, replace(FIT, datapath="netdev"), "h1", "userspace datapath"),
+        (CLUSTER, replace(FIT, is_offloaded=True), "h1", "hardware offload"),
         (CLUSTER, FIT, "stranger", "cut off: stranger"),
     ],
 )
@@ -77,3 +78,9 @@ def test_status_names_the_pair_unless_the_peer_is_down() -> None:
 
 def test_status_reports_an_abandoned_operation() -> None:
     assert [rule for rule, *_ in findings(SENDING)] == ["host.ipsec_stage"]
+
+
+def test_status_reports_hardware_offload_only_with_ipsec() -> None:
+    offloaded = replace(at(ON), is_offloaded=True)
+    assert [rule for rule, *_ in findings(n1=offloaded)] == ["host.ipsec_offload"]
+    assert findings(OFF, n1=offloaded) == []

@@ -105,6 +105,11 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
         {'ipsec_keys_missing{instance="a",host="g1",peer="n1",reason="IKE fails"}': "1x2000"},
         {'ipsec_keys_missing{instance="a",host="g1",peer="n1",reason="IKE fails"}': "1 stale"},
     ),
+    "TunnelKeysExpire": (
+        3,
+        {'ipsec_keys_not_renewed{instance="a",host="g1",peer="n1",reason="IKE fails"}': "1x2000"},
+        {'ipsec_keys_not_renewed{instance="a",host="g1",peer="n1",reason="IKE fails"}': "1 stale"},
+    ),
     "LoadBalancerDown": (
         2,
         {NO_TARGET.format("cluster"): "1x2000", NO_TARGET.format("guests"): "0x2000"},

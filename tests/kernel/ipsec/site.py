@@ -13,17 +13,28 @@ from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 
+from tests.lab.cluster.site import Capture
 from tests.waiting import eventually_sync
 
 from ovenbird.host.ipsec import vici
 from ovenbird.plan.ipsec.xfrm import KernelSa, read_sas
-from ovenbird_lab.drill.connections.site import COMPUTE, GATEWAYS, UPSTREAM, Site, wait_until
+from ovenbird_lab.drill.connections.site import BALANCER, COMPUTE, GATEWAYS, UPSTREAM, Site, wait_until
+from ovenbird_lab.drill.connections.traffic import PORT
 from ovenbird_lab.drill.load.testbed import document
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.wiring import in_network_of
 
 CHASSIS = (*GATEWAYS, COMPUTE)
 UNDERLAY_MTU = 1463
+MARKER = b"WORKLOAD-SECRET!"
+_SEND = f"""
+import socket, time
+sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+for _ in range(20_000):
+    sender.sendto({MARKER!r} * 4, ("{BALANCER}", {PORT}))
+    time.sleep(0.05)
+"""
 
 
 def set_cluster(site: Site, **fields: object) -> None:
@@ -31,10 +42,10 @@ def set_cluster(site: Site, **fields: object) -> None:
     site.apply(document("Cluster", cluster["name"], cluster["spec"] | fields))
 
 
-def make_room(site: Site) -> None:
-    """Lower `underlay_mtu`, which restarts the agents."""
+def make_room(site: Site, underlay_mtu: int = UNDERLAY_MTU) -> None:
+    """Change `underlay_mtu`, which restarts the agents."""
     before = site._agent_starts()
-    set_cluster(site, underlay_mtu=UNDERLAY_MTU)
+    set_cluster(site, underlay_mtu=underlay_mtu)
     wait_until("the agents have restarted", lambda: all(map(int.__gt__, site._agent_starts(), before)))
     wait_until("the cluster is healthy", lambda: site.api.get("/v1/status")["verdict"] == "healthy")
 
@@ -60,14 +71,40 @@ def ask_charon(node: Node, command: str, **message: object) -> dict:
 
 
 @contextmanager
-def dropping(node: Node, *matches: str) -> Iterator[None]:
+def dropping(node: Node, *matches: str, verdict: str = "drop") -> Iterator[None]:
     """Drop incoming packets, as a firewall would."""
-    rules = "".join(f"{match} drop; " for match in matches)
+    rules = "".join(f"{match} {verdict}; " for match in matches)
     node.run(["nft", f"table inet block {{ chain in {{ type filter hook input priority 0; {rules}}}; }}"]).checked()
     try:
         yield
     finally:
         node.run(["nft", "delete table inet block"]).checked()
+
+
+class Underlay(Capture):
+    """Records all frames of the underlay. Afterwards, `markers` counts how often a workload's data was readable."""
+
+    def __init__(self, lab: Lab) -> None:
+        self._file = tempfile.NamedTemporaryFile()  # noqa: SIM115
+        super().__init__(lab.fabric, "underlay", ["-Z", "root", "-U", "-w", self._file.name])
+
+    def __exit__(self, *error: object) -> None:
+        super().__exit__(*error)
+        with self._file:
+            recorded = Path(self._file.name).read_bytes()
+        assert recorded, "nothing was captured"
+        self.markers = recorded.count(MARKER)
+
+
+@contextmanager
+def sending_markers(site: Site) -> Iterator[None]:
+    """Send datagrams with the marker from outside to the workloads, which need not be running."""
+    sender = site.lab.outside.popen(["python3", "-I", "-c", _SEND], start_new_session=True)
+    try:
+        yield
+    finally:
+        os.killpg(sender.pid, signal.SIGKILL)
+        sender.wait()
 
 
 class Pings:
@@ -78,7 +115,7 @@ class Pings:
         self._file = tempfile.NamedTemporaryFile()  # noqa: SIM115
 
     def __enter__(self) -> Pings:
-        argv = ["stdbuf", "-oL", "ping", "-nD", "-i0.03", "-c30000", UPSTREAM]
+        argv = ["stdbuf", "-oL", "ping", "-nD", "-i0.03", "-c30000", f"-p{MARKER.hex()}", UPSTREAM]
         self._process = self._workload.popen(argv, stdout=self._file, stderr=subprocess.STDOUT, start_new_session=True)
         self.await_replies()
         return self

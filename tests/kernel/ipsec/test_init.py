@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.kernel.ipsec.site import dropping, ip
+from tests.kernel.ipsec.site import MARKER, Underlay, dropping, ip
 from tests.lab.cluster.site import Capture, Site, ping, quiet
 from tests.lab.hosts.test_join import enter, ovenbird, token
 from tests.lab.labs import Topology, await_healthy
@@ -32,7 +32,7 @@ pytestmark = [
 
 def test_init_leaves_room_for_esp_and_no_packet_is_plaintext(lab: Lab) -> None:
     first, second = lab.node("c1"), lab.node("n1")
-    with Capture(lab.fabric, "underlay", ["udp dst port 6081 or esp"]) as capture:
+    with Capture(lab.fabric, "underlay", ["udp dst port 6081 or esp"]) as capture, Underlay(lab) as underlay:
         enter(first, "init", "--ipsec", "--address", first.address, "--uplink", "ext=eth0")
         await_api([first])
         enter(
@@ -45,8 +45,10 @@ def test_init_leaves_room_for_esp_and_no_packet_is_plaintext(lab: Lab) -> None:
         wait_attached(LabApi(lab), ["vm1", "vm2"], 60)
         assert "mtu 1405" in first.workload("vm1").run(["ip", "link"]).stdout
         eventually_sync(lambda: ping(first.workload("vm1"), "192.168.1.12", size=1405), within_s=30)
+        first.workload("vm1").run(["ping", "-c3", "-i0.2", f"-p{MARKER.hex()}", "192.168.1.12"]).checked()
         with dropping(second, "udp dport 6668"):
             ip(second, "xfrm state flush")
             check = ("check", "connectivity", "-o", "json")
             eventually_sync(lambda: "tunnel_no_keys" in ovenbird(first, *check).stdout, within_s=60, every_s=1)
     assert capture.lines == capture.matching("ESP") != []
+    assert underlay.markers == 0

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import socket
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from tests.cache import CHECKOUT
@@ -17,16 +19,18 @@ from tests.kernel.ipsec.site import (
     CHASSIS,
     UNDERLAY_MTU,
     Pings,
+    Underlay,
     ask_charon,
     charon_pids,
     dropping,
     ip,
     make_room,
     sas,
+    sending_markers,
     set_cluster,
     switch,
 )
-from tests.lab.cluster.site import Capture, ping
+from tests.lab.cluster.site import Capture, ping, quiet
 from tests.lab.gateways.test_replication import await_replicas, lost
 from tests.lab.hosts.test_join import enter, ovenbird, token
 from tests.lab.labs import Topology
@@ -38,8 +42,10 @@ from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.plan.ipsec.negotiation import NO_ANSWER, REJECTED
 from ovenbird.plan.ipsec.strongswan import Credentials, connection
+from ovenbird.plan.ipsec.xfrm import read_policies
 from ovenbird_lab.drill.connections.site import LAB_FILE, UPSTREAM, Site, open_cases, prepared_site, wait_until
-from ovenbird_lab.lab.faults import LinkDown, Stop, heal
+from ovenbird_lab.drill.load.testbed import document
+from ovenbird_lab.lab.faults import Kill, LinkDown, Stop, heal
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.members import run_command
 from ovenbird_lab.lab.node import Node, restart_agent
@@ -48,6 +54,16 @@ from ovenbird_lab.lab.partition import socket_of
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.topology(Topology.of(LAB_FILE))]
 
 CONNECTIONS, MAX_GAP_S = 10, 0.3
+GUEST_MAC = "52:54:00:00:00:21"
+PLUG = f"""
+ip netns add guest
+ip link add guest up type veth peer name eth0 netns guest address {GUEST_MAC}
+ovs-vsctl add-port br-int guest -- set Interface guest external_ids:iface-id=guest
+"""
+LARGE_GENEVE = "udp dport 6081 ip length > 140 counter"
+"""It leaves out BFD."""
+ALL_POLICIES = {"out", "in", "fwd", "errors"}
+ACQUIRE_TIMEOUT = ["sysctl", "-n", "net.core.xfrm_acq_expires"]
 
 
 @pytest.fixture(scope="module")
@@ -72,11 +88,11 @@ def plain(running: Site) -> Site:
 
 @pytest.fixture
 def site(running: Site) -> Iterator[Site]:
-    """The encrypted cluster. The test fails if any plaintext Geneve crosses the underlay."""
+    """The encrypted cluster. The test fails if the underlay carries plaintext Geneve or readable workload data."""
     restored(running, "enable")
-    with plaintext(running) as capture:
+    with plaintext(running) as capture, Underlay(running.lab) as underlay, sending_markers(running):
         yield running
-    assert capture.lines == []
+    assert (capture.lines, underlay.markers) == ([], 0)
 
 
 def plaintext(site: Site) -> Capture:
@@ -161,25 +177,75 @@ def test_blocked_ports_and_a_narrow_path_are_refused_beforehand(plain: Site) -> 
     assert "UDP port 6668 (IKE) is blocked from g2, n1" in problems
     assert "ESP (IP protocol 50) is blocked from g1, n1" in problems
     assert "ESP of 1500 bytes is blocked from g1, g2" in problems
-    assert "3 chassis would take these steps" in run_command(plain.lab.node("c1"), "ipsec", "enable", "--dry-run")
+    heading, *steps = run_command(plain.lab.node("c1"), "ipsec", "enable", "--dry-run").splitlines()
+    assert ("3 chassis would take these steps" in heading, len(steps)) == (True, 3)
     assert not charon_pids(n1)
 
 
+@contextmanager
+def offloading(node: Node) -> Iterator[None]:
+    """Only set the option, because no NIC here could take a flow."""
+    node.run(["ovs-vsctl", "--no-wait", "set", "Open_vSwitch", ".", "other_config:hw-offload=true"]).checked()
+    try:
+        yield
+    finally:
+        node.run(["ovs-vsctl", "--no-wait", "remove", "Open_vSwitch", ".", "other_config", "hw-offload"]).checked()
+
+
+def test_hardware_offload_is_refused_and_reported(plain: Site) -> None:
+    standby = plain.lab.node(plain.standby())
+    with offloading(standby):
+        assert "hardware offload" in refusal(plain)
+    eventually_sync(lambda: quiet(lambda: switch(plain, "enable")), within_s=30, every_s=1)
+    with offloading(standby):
+        await_reason(plain, "host.ipsec_offload", f"the tunnels of {standby.name} may carry plaintext")
+    Kill(lab=plain.lab, node=standby.name, daemon="vswitchd").inject()  # it keeps the option until it restarts
+
+
+def test_guest_with_the_old_mtu_is_named_and_probed(plain: Site) -> None:
+    central, compute = plain.lab.node("c1"), plain.lab.node("n1")
+    plain.apply(document("Port", "guest", {"network": "blue", "address": "192.168.1.21", "mac": GUEST_MAC}))
+    compute.run(["sh", "-ec", PLUG]).checked()
+    try:
+        eventually_sync(lambda: plain.api.get("/v1/guests")["guests"][0]["status"]["state"] == "attached", within_s=30)
+        assert "so guest may still have an MTU above 1405" in refusal(plain)
+        assert "would take" in run_command(central, "ipsec", "enable", "--dry-run", "--force")
+        (cluster,) = plain.api.get("/v1/objects", query={"kind": "Cluster"})["objects"]
+        lower = json.dumps(document("Cluster", cluster["name"], cluster["spec"] | {"underlay_mtu": 1400}))
+        planned = plain.api.post("/v1/apply", {"documents": [{"file": "test", "text": lower}], "dry_run": True})
+        assert "the running guests of guest keep the MTU 1405 (now 1342)" in str(planned["warnings"])
+        probes = plain.api.post("/v1/connectivity", {"ports": ["guest"]}, timeout_s=60)["pings"]
+        assert {probe["state"] for probe in probes if UPSTREAM in probe["to"]} == {"answered"}
+    finally:
+        compute.run(["sh", "-ec", "ovs-vsctl del-port guest; ip netns del guest"]).checked()
+        eventually_sync(lambda: not plain.api.get("/v1/guests")["guests"], within_s=30)
+
+
+def test_change_of_the_underlay_mtu_is_no_drift(running: Site) -> None:
+    lowered = Site(running.lab)
+    for mtu in (UNDERLAY_MTU - 8, UNDERLAY_MTU):
+        make_room(lowered, mtu)
+    assert "drift" not in run_command(running.lab.node("c1"), "events")
+
+
 def test_turning_it_on_and_off_interrupts_nothing_and_leaves_nothing(plain: Site) -> None:
-    central = plain.lab.node("c1")
+    central = plain.lab.node("c1")  # it has never run charon
     with uninterrupted(plain):
         assert run_command(central, "ipsec", "enable") == "the tunnels are encrypted\n"
-    with plaintext(plain) as capture:
+    with plaintext(plain) as capture, Underlay(plain.lab) as underlay, Pings(plain):
         assert ping(plain.lab.node("n1").workload("vm1"), UPSTREAM, size=geneve_mtu(UNDERLAY_MTU))
         assert "encrypted with IPsec" in run_command(central, "status")
-    assert capture.lines == []
+    assert (capture.lines, underlay.markers) == ([], 0)
     with pytest.raises(Refused, match="cannot change 'ipsec'"):
         set_cluster(plain, ipsec="off")
-    with uninterrupted(plain), plaintext(plain) as capture:
+    with Underlay(plain.lab) as underlay, uninterrupted(plain), plaintext(plain) as capture:
         assert run_command(central, "ipsec", "disable") == "the tunnels are not encrypted\n"
     assert capture.lines
+    assert underlay.markers
     for node in map(plain.lab.node, CHASSIS):
-        assert (ip(node, "xfrm policy"), sas(node), charon_pids(node)) == ("", set(), [])
+        assert (ip(node, "xfrm policy"), ip(node, "xfrm state"), charon_pids(node)) == ("", "", [])
+        assert node.run(ACQUIRE_TIMEOUT).checked().stdout == central.run(ACQUIRE_TIMEOUT).stdout
+        assert "querying policy failed" not in node.path(str(Layout().charon_log)).read_text()
         assert not node.path(str(Layout().ipsec_policies)).exists()
 
 
@@ -203,14 +269,85 @@ def test_plaintext_is_neither_accepted_nor_sent_without_agent_strongswan_and_key
     os.kill(*charon_pids(compute), signal.SIGKILL)
     compute.run(["nft", "flush", "ruleset"]).checked()
     assert not accepts_plaintext(plain)
-    with plaintext(plain) as capture:
+    with plaintext(plain) as capture, Underlay(plain.lab) as underlay, sending_markers(plain):
         ip(compute, "xfrm state flush")
         assert not ping(compute.workload("vm1"), UPSTREAM)
         heal(plain.lab)
         eventually_sync(lambda: ping(compute.workload("vm1"), UPSTREAM), within_s=30)
-    assert capture.lines == []
+    assert (capture.lines, underlay.markers) == ([], 0)
     ip(compute, "xfrm policy flush")
-    eventually_sync(lambda: ip(compute, "xfrm policy").count("dport 6081") == 2, within_s=10, every_s=0.2)
+    eventually_sync(lambda: read_policies(ip(compute, "xfrm policy")) == ALL_POLICIES, within_s=10, every_s=0.2)
+
+
+@pytest.mark.parametrize("fault", [signal.SIGTERM, signal.SIGKILL], ids=["restart", "crash"])
+def test_restart_of_the_switch_quotes_no_decrypted_packet(site: Site, fault: signal.Signals) -> None:
+    compute = site.lab.node("n1")
+    (switch_pid,) = (process.pid for process in compute.processes() if process.command == "ovs-vswitchd")
+    os.kill(switch_pid, fault)
+    eventually_sync(lambda: switch_pid not in (process.pid for process in compute.processes()), within_s=10)
+    wait_until("vm1 is online", lambda: ping(compute.workload("vm1"), UPSTREAM))
+
+
+def test_rejected_tunnel_packet_is_quoted_only_without_the_policy_for_errors(running: Site) -> None:
+    site, compute = restored(running, "enable"), running.lab.node("n1")
+    Stop(lab=site.lab, node="n1", daemon="agent").inject()
+
+    def markers() -> int:
+        with Underlay(site.lab) as underlay, sending_markers(site), dropping(compute, LARGE_GENEVE, verdict="reject"):
+            counted = partial(compute.run, ["nft", "list", "table", "inet", "block"])
+            eventually_sync(lambda: re.search(r"packets \d\d", counted().stdout), within_s=20, every_s=0.3)
+        return underlay.markers
+
+    assert markers() == 0
+    ip(compute, "xfrm policy delete src 0.0.0.0/0 dst 0.0.0.0/0 proto udp sport 6081 dir out")
+    assert markers() > 0
+
+
+def test_routed_geneve_creates_no_state(site: Site) -> None:
+    """The host routes for a namespace, as a BGP gateway does for its workloads."""
+    compute = site.lab.node("n1")
+    script = """
+        ip netns add routed; ip link add routed up type veth peer name eth0 netns routed
+        ip address add 10.7.0.1/24 dev routed; ip route add 10.8.0.0/16 dev routed
+        sysctl -qw net.ipv4.conf.routed.forwarding=1
+        ip -n routed address add 10.7.0.2/24 dev eth0; ip -n routed link set eth0 up
+        ip -n routed route add default via 10.7.0.1; ip netns exec routed ping -c1 10.7.0.1
+        ip netns exec routed bash -c 'for host in $(seq 50); do echo > /dev/udp/10.8.0.$host/6081; done'
+        ip netns exec routed ping -c1 10.7.0.1; ip netns del routed
+    """
+    compute.run(["sh", "-ec", script], timeout_s=60).checked()
+    assert "10.8.0." not in ip(compute, "xfrm state")
+
+
+def test_blocked_ike_is_reported_at_the_next_ike_rekeying_which_costs_no_packet(site: Site) -> None:
+    """Only the replies are lost, so the responders complete their part."""
+    central, compute = site.lab.node("c1"), site.lab.node("n1")
+    names = ask_charon(compute, "get-conns")["conns"]
+    with uninterrupted(site):
+        with dropping(compute, "udp dport 6668"):
+            for name in names:
+                ask_charon(compute, "rekey", ike=name)
+            await_reason(site, "host.ipsec", "n1 cannot replace its IPsec keys with g1, g2")
+            assert f'not_renewed{{host="n1",peer="g1",reason="{NO_ANSWER}"}} 1' in run_command(central, "metrics")
+            assert "Allow UDP port 6668" in ovenbird(central, "status").stdout
+        site.wait_healthy()
+
+
+def test_blocked_esp_between_a_gateway_and_a_host_is_named(site: Site) -> None:
+    active = site.lab.node(site.active())
+    with dropping(site.lab.node("n1"), f"ip saddr {active.address} ip protocol esp"):
+        await_reason(site, "gateway.loss", f"routers avoid gateway {active.name}")
+        assert "ESP" in ovenbird(site.lab.node("c1"), "status").stdout
+
+
+def test_agent_replaces_a_strongswan_with_the_settings_of_an_earlier_version(site: Site) -> None:
+    compute = site.lab.node("n1")
+    before = charon_pids(compute)
+    compute.path(f"{Layout().charon_run}.conf").write_text("charon-systemd {}")
+    compute.run(["sysctl", "-qw", "net.core.xfrm_acq_expires=86355"]).checked()
+    with uninterrupted(site), new_keys(site):
+        restart_agent(compute)
+    assert (charon_pids(compute) != before, compute.run(ACQUIRE_TIMEOUT).stdout) == (True, "30\n")
 
 
 def test_rekeying_and_restarts_of_agents(site: Site) -> None:
@@ -361,7 +498,7 @@ def test_compute_host_reboots(site: Site) -> None:
         site.lab.power_on("n1", agent=False)
         # What systemd runs before ovs-vswitchd. Its later steps fail here, without ovsdb-server.
         compute.run(["sh", str(CHECKOUT / "packaging/open-vswitch"), "prepare-switch"])
-        assert ip(compute, "xfrm policy").count("dport 6081") == 2
+        assert read_policies(ip(compute, "xfrm policy")) == ALL_POLICIES
         site.lab.up()
         wait_until("vm1 is online", lambda: ping(compute.workload("vm1"), UPSTREAM))
 

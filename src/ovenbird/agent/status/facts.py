@@ -17,6 +17,7 @@ from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
 from ovenbird.host.gateways.health import GatewayHealthChecks
 from ovenbird.host.gateways.next_hops import NextHopConfirmation
+from ovenbird.host.switch.database import is_offloaded
 from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.records.clients import access_digest
@@ -90,7 +91,7 @@ async def gather_facts(
         facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
         decision = chassis.forwarding.decision
         yielded = decision.reason if decision.tunnels is Tunnels.RECEIVE_ONLY else None
-        facts = replace(facts, chassis=chassis.name, yielded=yielded)
+        facts = replace(facts, chassis=chassis.name, yielded=yielded, is_offloaded=is_offloaded(chassis.replica))
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: _explained(spec, answer) for spec, (answer, _) in zip(specs, answers, strict=True)}

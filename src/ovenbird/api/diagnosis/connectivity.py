@@ -17,7 +17,7 @@ from ovenbird.api.diagnosis import schemas
 from ovenbird.api.diagnosis.schemas import Probe, ProbeResult, ProbeResults, ProbeState, Trace
 from ovenbird.api.diagnosis.trace import Tracer, reason_json
 from ovenbird.api.objects.schemas import Workload
-from ovenbird.api.objects.workloads import attachments_json
+from ovenbird.api.objects.workloads import attachments_json, guests_json
 from ovenbird.api.operations.host_requests import RequestKind, request_from_hosts
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
@@ -71,7 +71,7 @@ class Connectivity:
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)
-        attachments = {each["port"]: each for each in attachments_json(self._service)}
+        attachments = self._workloads(named)
         places = _workload_hosts(attachments, named)
         ports = list(dict.fromkeys(named)) or sample_ports(places, self._service.store.inventory)
         pings = await self._pings(ports, places, protocol, body.to)
@@ -92,6 +92,19 @@ class Connectivity:
             "left_out": {} if named else _unattached(attachments),
             "without_keys": [reason.message for reason in no_keys_reasons(self._keyless_pairs())],
         }
+
+    def _workloads(self, named: Collection[str]) -> dict[str, Workload]:
+        """Return the workloads of the declared ports. Raises UserError if a named one belongs to another system."""
+        guests = [] if self._service.running.now().unreadable else guests_json(self._service)
+        declared = self._service.store.inventory.of_kind("Port")
+        if foreign := sorted({guest["port"] for guest in guests}.intersection(named) - declared.keys()):
+            hint = f"test it from the guest, or run `ovenbird trace {foreign[0]} ADDRESS`"
+            raise UserError(
+                f"{foreign[0]} is not a declared port, so it cannot be probed", code="not_attached", hint=hint
+            )
+        # A guest that migrates is on two hosts, and attached on one.
+        guests.sort(key=lambda guest: guest["status"].get("state") == State.ATTACHED)
+        return {one["port"]: one for one in (*guests, *attachments_json(self._service)) if one["port"] in declared}
 
     def _keyless_pairs(self) -> dict[Crossing, str]:
         nodes = self._service.store.nodes()

@@ -31,14 +31,19 @@ CHECK = RequestKind(
 )
 
 
-class EnableIpsec(Body):
-    """How to turn the encryption of tunnels on."""
-
+class _Switch(Body):
     dry_run: DryRun = False
     wait: Wait = True
 
 
-class DisableIpsec(EnableIpsec):
+class EnableIpsec(_Switch):
+    """How to turn the encryption of tunnels on."""
+
+    force: bool = False
+    """Proceed although running guests may have an MTU that leaves no room for ESP."""
+
+
+class DisableIpsec(_Switch):
     """How to turn the encryption of tunnels off."""
 
     force: bool = False
@@ -54,7 +59,7 @@ def ipsec_routes(service: ControllerService, layout: Layout) -> list[Call]:
 
     async def enable_ipsec(_: Request, body: EnableIpsec) -> Progress | OneOperation:
         """Start or join the operation that encrypts all tunnels. See `ovenbird docs encrypt-tunnels`."""
-        started = await procedure.request(IpsecStage.ON, check_hosts, dry_run=body.dry_run, force=False)
+        started = await procedure.request(IpsecStage.ON, check_hosts, dry_run=body.dry_run, force=body.force)
         return await respond(service, started, wait=body.wait)
 
     async def disable_ipsec(_: Request, body: DisableIpsec) -> Progress | OneOperation:

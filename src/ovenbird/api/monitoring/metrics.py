@@ -25,7 +25,7 @@ from ovenbird.plan.status.assessment import SEVERITY, Health, active_controller
 from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.rules.gateways import gateway_reports
-from ovenbird.plan.status.rules.ipsec import keyless_pairs
+from ovenbird.plan.status.rules.ipsec import keyless_pairs, not_renewed
 from ovenbird.plan.status.rules.load_balancers import TargetState, load_balancer_health
 from ovenbird.plan.workloads.inventory import State
 
@@ -211,6 +211,12 @@ def _ipsec(snapshot: Snapshot) -> Iterator[Metric]:
     yield _scalar("ipsec_enabled", "Whether tunnels must be encrypted", snapshot.ipsec is IpsecStage.ON)
     pairs = [((*pair, why), 1) for pair, why in keyless_pairs(snapshot).items()]
     yield _gauge("ipsec_keys_missing", "Pairs of hosts that have no IPsec keys", ("host", "peer", "reason"), pairs)
+    expiring = [((*pair, why), 1) for pair, why in not_renewed(snapshot).items()]
+    what = "Hosts that cannot replace their IPsec keys with a peer"
+    yield _gauge("ipsec_keys_not_renewed", what, ("host", "peer", "reason"), expiring)
+    reports = ((host, report.facts.ipsec) for host, report in snapshot.reports.items())
+    errors = [((host, name), count) for host, one in reports if one for name, count in one.errors.items()]
+    yield _gauge("ipsec_errors", "Counters of /proc/net/xfrm_stat since the host's boot", ("host", "counter"), errors)
 
 
 def _bfd(sessions: Samples) -> Metric:

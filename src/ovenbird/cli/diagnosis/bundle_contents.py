@@ -162,6 +162,7 @@ def _commands() -> Iterator[Part]:
         "host/versions.txt": ("ovs-vswitchd --version", "ovn-controller --version", "ovn-northd --version"),
         "host/switch.txt": ("ovs-vsctl --timeout=10 show", "ovs-appctl -T 10 upcall/show"),
         "host/flows.txt": ("ovs-ofctl dump-aggregate br-int", "ovs-appctl -T 10 dpctl/show"),
+        "host/ipsec.txt": ("ip xfrm policy list", "ip xfrm state list nokeys", "cat /proc/net/xfrm_stat"),
         "host/tunnels.txt": tuple(
             f"ovs-appctl -T 10 {each}" for each in ("bfd/show", "tnl/ports/show -v", "tnl/neigh/show", "ovs/route/show")
         ),

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 import click
 
 from ovenbird.cli.shell.operations import run_operation
@@ -22,16 +25,18 @@ def ipsec() -> None:
 
 @ipsec.command(epilog="Example: ovenbird ipsec enable --dry-run")
 @_dry_run
+@click.option("--force", is_flag=True, help="Proceed although running guests may still have a larger MTU.")
 @output_option
 @click.pass_obj
-def enable(servers: Servers, dry_run: bool, output: str) -> None:
+def enable(servers: Servers, dry_run: bool, force: bool, output: str) -> None:
     """Encrypt all tunnels between hosts with IPsec.
 
     Every gateway and compute host needs strongSwan and the kernel datapath. The underlay must pass ESP and UDP port
     6668, and packets of 37 bytes more than underlay_mtu. All of this is checked first.
     """
-    result = run_operation(servers.client(), "/v1/ipsec/enable", {"dry_run": dry_run})
-    emit(result, output, lambda: result["text"])
+    body = {"dry_run": dry_run} | ({"force": True} if force else {})  # older servers reject the field
+    result = run_operation(servers.client(), "/v1/ipsec/enable", body)
+    emit(result, output, lambda: _as_text(result))
 
 
 @ipsec.command(epilog="Example: ovenbird ipsec disable")
@@ -47,4 +52,8 @@ def disable(servers: Servers, dry_run: bool, force: bool, output: str) -> None:
     This also works while hosts have no keys.
     """
     result = run_operation(servers.client(), "/v1/ipsec/disable", {"dry_run": dry_run, "force": force})
-    emit(result, output, lambda: result["text"])
+    emit(result, output, lambda: _as_text(result))
+
+
+def _as_text(result: Mapping[str, Any]) -> str:
+    return "\n  ".join((result["text"], *result.get("steps", ())))

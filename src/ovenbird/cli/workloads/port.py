@@ -55,6 +55,9 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
     """Replace this process with a command in a port's namespace. Raises an error if that is not possible."""
     found = workload_of(servers.client(), port)
     if found is None:
+        if guest := next((each for each in guests(servers.client()) if each["port"] == port), None):
+            hint = f"run the command inside the guest, or `ovenbird check connectivity {shlex.quote(port)}`"
+            raise UserError(f"Port/{port} is a guest on {guest['node']}, not a namespace", code="not_found", hint=hint)
         raise UserError(
             f"Port/{port} is not attached",
             code="not_found",

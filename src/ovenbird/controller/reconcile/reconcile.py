@@ -32,6 +32,7 @@ from ovenbird.controller.store.problems import ObjectProblem, Problems
 from ovenbird.controller.store.state import StateChange
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Bfd
+from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
 from ovenbird.plan.gateways.bfd import STEP_S, bfd_timers, step_towards
@@ -264,9 +265,11 @@ class Reconciler:
     # Writing to NB.
 
     def _context(self) -> CompileContext:
+        # The configuration follows the Cluster only when the agent restarts. NB would then seem to have drifted.
+        settings = self._store.inventory.spec(Settings, self._store.cluster.name) or self._store.cluster
         return CompileContext(
             placement=self._scheduler.orders.placement,
-            underlay_mtu=self._store.cluster.underlay_mtu,
+            underlay_mtu=settings.underlay_mtu,
             announced=self._holders.announced,
             excluded=self._unreachable.excluded,
             arrived=self._arrivals.ports,

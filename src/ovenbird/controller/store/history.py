@@ -11,6 +11,7 @@ never stored: only Host objects have any, and those are not rolled back.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import zlib
 from base64 import b64decode, b64encode
@@ -189,6 +190,16 @@ async def read_since(client: Client, revision: int, current: int, *, timeout_s: 
     rows = [Previous(row["revision"], row["content"], row["port"]) for row in found]
     _check_complete({row.revision: row.content for row in rows if not row.port}, revision, current)
     return Since(sorted(rows, key=lambda row: (row.revision, not row.port)))
+
+
+async def earlier_values(client: Client, key: Key, revision: int, *, timeout_s: float) -> list[Declared]:
+    """Return the values that an object has lost from this revision on, as far as the history has them."""
+    txn = Transaction()
+    txn.select(TABLE, where=[("revision", ">=", revision)])
+    found = (await client.transact(txn, timeout_s=timeout_s)).rows(0)
+    rows = [Previous(row["revision"], row["content"]) for row in found if row["content"]]
+    lines = await asyncio.to_thread(lambda: [line for line in _lines(rows) if line.key == key])
+    return list(filter(None, map(_object, lines)))
 
 
 def _check_complete(contents: Mapping[int, str], revision: int, current: int) -> None:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from ovenbird.host.ipsec import vici
@@ -12,13 +15,22 @@ from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.pki.ca import pem_blocks
-from ovenbird.plan.ipsec.strongswan import CHILD, Credentials, Session, connection, daemon_settings, read_session
-from ovenbird.process.atomic_file import write_atomically
+from ovenbird.plan.ipsec.strongswan import (
+    ACQUIRE_S,
+    CHILD,
+    Credentials,
+    Session,
+    connection,
+    daemon_settings,
+    read_session,
+)
+from ovenbird.process.atomic_file import read_or_empty, write_atomically
 from ovenbird.process.daemons import cpu_priority, daemon, unit
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 
 _DETACH = 'setsid "$@" < /dev/null > /dev/null 2>&1 & echo $! > "$0"'
+_ACQUIRE_TIMEOUT = Path("/proc/sys/net/core/xfrm_acq_expires")
 _NO_WAIT = {"timeout": "-1"}
 
 
@@ -53,8 +65,17 @@ class Charon:
     async def _prepare(self) -> None:
         if problem := package_problem():
             raise Refused(problem.message, hint=problem.hint)
+        write_atomically(self._settings_file, self._settings())
+
+    def _settings(self) -> str:
         log_file = None if unit.are_enabled() else str(self.spec.log)
-        write_atomically(self._settings_file, daemon_settings(self.spec.control, log_file))
+        return daemon_settings(self.spec.control, log_file, int(read_or_empty(_ACQUIRE_TIMEOUT) or ACQUIRE_S))
+
+    def end_if_outdated(self) -> None:
+        """Kill a daemon that an earlier version has started with other settings. Its keys stay in the kernel."""
+        if (running := daemon.find(self.spec)) and read_or_empty(self._settings_file) != self._settings():
+            with suppress(ProcessLookupError):
+                os.kill(running.pid, signal.SIGKILL)
 
     async def configure(self, credentials: Credentials, peers: Mapping[str, Host]) -> None:
         """Load the credentials, and exactly these connections. Sessions are not affected."""

@@ -12,6 +12,7 @@ from pathlib import Path
 from ovenbird.model.cluster import IKE_PORT
 from ovenbird.model.errors import OvenbirdError, Problem
 from ovenbird.model.reports.ipsec import MAX_PEERS, IpsecCheckReport, IpsecCheckRequest
+from ovenbird.plan.ipsec.stages import OFFLOAD, OFFLOAD_HINT
 from ovenbird.plan.ipsec.strongswan import PLUGINS
 from ovenbird.process.command import run
 from ovenbird.process.waiting import async_attempts
@@ -23,6 +24,7 @@ PROBE_S, PROBE_INTERVAL_S = 6.0, 0.5
 _DEBIAN_PLUGINS = Path("/usr/lib/ipsec/plugins")
 _IP_HEADER_BYTES, _SMALL_BYTES = 20, 64
 _IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE = 10, 3
+_READ_OFFLOAD = "ovs-vsctl --timeout=3 --if-exists get Open_vSwitch . other_config:hw-offload"
 _TRIAL_SA = f"src 127.0.0.1 dst 127.0.0.1 proto esp spi 256 aead rfc4106(gcm(aes)) 0x{'01' * 36} 128"
 
 
@@ -38,7 +40,7 @@ def package_problem() -> Problem | None:
 
 
 async def system_problems() -> list[Problem]:
-    """Return what the packages and the kernel lack. The kernel is tried in an empty network namespace."""
+    """Return what the packages, the kernel and the switch lack. The kernel is tried in an empty network namespace."""
     problems = [problem] if (problem := package_problem()) else []
     try:
         await run("unshare", "--net", "ip", "xfrm", "state", "add", *_TRIAL_SA.split())
@@ -46,6 +48,9 @@ async def system_problems() -> list[Problem]:
         message = f"the kernel cannot use ESP with AES-GCM: {(error.evidence or error.message).rstrip('.')}"
         hint = "it needs the modules xfrm_user, esp4 and gcm; check that /etc/modprobe.d does not disable them"
         problems.append(Problem(message=message, hint=hint))
+    with suppress(OvenbirdError):  # Open vSwitch does not run yet
+        if "true" in (await run(*_READ_OFFLOAD.split())).lower():
+            problems.append(Problem(message=OFFLOAD, hint=OFFLOAD_HINT))
     return problems
 
 

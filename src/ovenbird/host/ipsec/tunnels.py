@@ -22,7 +22,7 @@ from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.ipsec.negotiation import REPORT_AFTER_S, STARTS_PER_PASS, Decision, Observation, Peer, decide
 from ovenbird.plan.ipsec.stages import USERSPACE
 from ovenbird.plan.ipsec.strongswan import Credentials, Session, connection_name
-from ovenbird.plan.ipsec.xfrm import policy_changes
+from ovenbird.plan.ipsec.xfrm import policy_changes, read_errors
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.atomic_file import read_or_empty, write_atomically
 from ovenbird.process.daemons import daemon
@@ -38,6 +38,8 @@ FAILURES_CHANGED = "ipsec.failures_changed"
 MIN_INTERVAL_S, POLL_S, UNSETTLED_S, FAILING_S, SETTLED_S = 0.2, 1.0, 2.0, 10.0, 30.0
 ABSENT_PEERS_S = 3.0
 """A starting host stops waiting for keys when no further peer has answered for this long."""
+
+_STATISTICS = Path("/proc/net/xfrm_stat")
 
 _log = logging.getLogger(__name__)
 
@@ -72,7 +74,8 @@ class EncryptedTunnels:
         """Add this section to the host report, and learn from that report which tunnels pass nothing."""
         faults = facts.tunnels.faults if facts.tunnels is not None else ()
         self._silent = frozenset(fault.peer for fault in faults if not fault.path_mtu)
-        return replace(facts, ipsec=self._report)
+        errors = read_errors(read_or_empty(_STATISTICS))
+        return replace(facts, ipsec=self._report and replace(self._report, errors=errors))
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -87,6 +90,7 @@ class EncryptedTunnels:
                 await self.changed.wait()
             else:
                 self._decision, self._failing_since_s = Decision(), math.inf
+                self._charon.end_if_outdated()
                 with xfrm.watching(self.changed.set):
                     await first_of(self._follow(), supervise_task("charon", self._charon.supervisor.run))
 

@@ -43,6 +43,12 @@ def root_row(replica: Replica) -> Row | None:
     return next(iter(replica.table("Open_vSwitch").values()), None)
 
 
+def is_offloaded(replica: Replica | None) -> bool:
+    """Return whether ovs-vswitchd is configured to hand flows to the NIC."""
+    root = root_row(replica) if replica is not None else None
+    return root is not None and root["other_config"].get("hw-offload", "").lower() == "true"
+
+
 def remote_chassis(port: Row) -> str:
     """Return the chassis at the other end of a tunnel port, or "" for any other port."""
     return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[0])

@@ -395,6 +395,8 @@ class HostFacts:
     reads_move_on_loss: bool = False
     """False from older agents, which reject a configuration with that field."""
     reads_ipsec: bool = False
+    is_offloaded: bool = False
+    """Whether Open vSwitch has `other_config:hw-offload`."""
     ipsec: IpsecReport | None = None
     """None unless this chassis uses IPsec."""
     ipsec_check: IpsecCheckReport | None = None

@@ -25,6 +25,8 @@ class IpsecReport:
     """Peer whose keys are still in the kernel, but could not be replaced -> why."""
     trouble: str = ""
     """Why this host cannot negotiate with any peer."""
+    errors: Mapping[str, int] = field(default_factory=dict)
+    """The counters of /proc/net/xfrm_stat that are not zero."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

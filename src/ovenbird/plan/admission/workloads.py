@@ -6,7 +6,7 @@ until the user changes them, so the user gets a warning.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Host
@@ -14,7 +14,7 @@ from ovenbird.model.errors import Problem
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Key, Port
-from ovenbird.plan.objects.change import Change
+from ovenbird.plan.objects.change import Change, new_underlay_mtu
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.port_settings import declared_settings, describe_differences, ports_in
 from ovenbird.plan.objects.reachability import attachment_blocker
@@ -72,17 +72,18 @@ def _moves(change: Change) -> bool:
 
 
 def manual_change_warnings(
-    changes: Iterable[Change], where: LocatePort, old: InventoryView, new: InventoryView, underlay_mtu: int
+    changes: Sequence[Change], where: LocatePort, old: InventoryView, new: InventoryView, underlay_mtu: int
 ) -> Iterator[Problem]:
     """Yield a warning for each changed object whose attached machines must be reconfigured by the user."""
+    new_mtu = new_underlay_mtu(changes, underlay_mtu)
     for change in changes:
-        if change.old is None or change.new is None:
+        if change.old is None or change.new is None or (change.key.kind == "Cluster" and new_mtu == underlay_mtu):
             continue
         messages = []
         for port in _ports_of(change.key, new):
             if (there := where(port)) is None or not there.interface:
                 continue
-            has, wanted = declared_settings(port, old, underlay_mtu), declared_settings(port, new, underlay_mtu)
+            has, wanted = declared_settings(port, old, underlay_mtu), declared_settings(port, new, new_mtu)
             if has is not None and wanted is not None and (what := describe_differences(has, wanted)):
                 whose = "" if change.key.kind == "Port" else f" (Port/{port})"
                 messages.append(f"the machine behind {there.interface} on {there.node}{whose} needs {what}")
@@ -99,4 +100,6 @@ def manual_change_warnings(
 def _ports_of(key: Key, view: InventoryView) -> Iterable[str]:
     if key.kind == "Port":
         return (key.name,)
+    if key.kind == "Cluster":
+        return view.of_kind("Port")
     return ports_in(key.name, view) if key.kind == "Network" else ()

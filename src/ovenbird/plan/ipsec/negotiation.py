@@ -20,6 +20,8 @@ OVERLAP_S = 3
 RETRY_S = 3.0
 GIVE_UP_S = 60.0
 """An attempt without a result is replaced after this time, and so are the keys of a tunnel that passes nothing."""
+STUCK_S = 10.0
+"""A session whose rekeying takes longer than this is replaced. The new one shows why, if it fails too."""
 REPORT_AFTER_S = 5.0
 STARTS_PER_PASS = 20
 """A responder sends with new keys at once, so its answer must not wait in a long queue."""
@@ -78,6 +80,8 @@ class Decision:
     needs: dict[str, Need] = field(default_factory=dict)
     orphans: set[KernelSa] = field(default_factory=set)
     """SAs without a session, such as those of a killed charon."""
+    rekeying_since_s: dict[str, float] = field(default_factory=dict)
+    """By session ID."""
     is_settled: bool = True
     """Whether nothing waits for time to pass."""
 
@@ -96,14 +100,17 @@ def decide(seen: Observation, before: Decision) -> Decision:
     by_peer = defaultdict(list)
     for session in seen.sessions:
         by_peer[session.peer].append(session)
+        if session.is_rekeying:
+            decision.rekeying_since_s[session.id] = before.rekeying_since_s.get(session.id, seen.now_s)
         if session.peer and session.peer not in seen.peers:
             decision.end.append(session.id)
+    stuck = {key for key, since_s in decision.rekeying_since_s.items() if seen.now_s - since_s >= STUCK_S}
     replaced = set()
     for name in sorted(
         seen.peers, key=lambda name: before.needs[name].started_s if name in before.needs else -math.inf
     ):
         peer = seen.peers[name]
-        age_s = _newest_working_age_s(seen, peer, by_peer[name])
+        age_s = _newest_working_age_s(seen, peer, [one for one in by_peer[name] if one.id not in stuck])
         if age_s is None or (name in seen.silent and age_s >= GIVE_UP_S):
             _negotiate(decision, seen, name, by_peer[name], before.needs.get(name))
         elif age_s >= OVERLAP_S:
@@ -114,7 +121,7 @@ def decide(seen: Observation, before: Decision) -> Decision:
     owned = {sa for session in seen.sessions for child in session.children for sa in child}
     decision.orphans = {sa for sa in seen.kernel - owned if not replaced.isdisjoint((sa.source, sa.destination))}
     decision.delete |= decision.orphans & before.orphans  # one listing can miss a Child SA while its session is rekeyed
-    decision.is_settled &= not (decision.needs or decision.orphans)
+    decision.is_settled &= not (decision.needs or decision.orphans or decision.rekeying_since_s)
     return decision
 
 

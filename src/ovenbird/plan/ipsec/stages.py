@@ -28,6 +28,8 @@ STEP_TEXTS = {
 }
 USERSPACE = "the userspace datapath bypasses the kernel's IPsec"
 USERSPACE_HINT = "use a kernel with the openvswitch module and `datapath: auto`, then reboot the host"
+OFFLOAD = "hardware offload of Open vSwitch bypasses the kernel's IPsec"
+OFFLOAD_HINT = "run `ovs-vsctl remove Open_vSwitch . other_config hw-offload`, then reboot the host"
 
 
 def _toward(stage: IpsecStage, target: IpsecStage) -> IpsecStage:
@@ -92,6 +94,8 @@ def cluster_problems(
     reports = {name: facts for name, facts in sorted(chassis.items()) if facts is not None}
     if userspace := [name for name, facts in reports.items() if "netdev" in (facts.datapath, cluster.datapath)]:
         yield Problem(message=f"{USERSPACE} on {first_few(userspace)}", hint=USERSPACE_HINT)
+    if offloaded := [name for name, facts in reports.items() if facts.is_offloaded]:
+        yield Problem(message=f"{OFFLOAD} on {first_few(offloaded)}", hint=OFFLOAD_HINT)
     needed = cluster.underlay_mtu + ESP_OVERHEAD_BYTES
     mtus = {name: facts.tunnels.interface_mtu for name, facts in reports.items() if facts.tunnels is not None}
     if narrow := {name: mtu for name, mtu in mtus.items() if 0 < mtu < needed}:

@@ -1,6 +1,10 @@
 """The kernel's IPsec policies and security associations (SAs), in the syntax of ip-xfrm(8). Pure.
 
 The policies match Geneve from and to any address, so the kernel drops it for a peer without an SA.
+
+Two more policies block packets. One is for the ICMP errors about tunnel packets, which would quote their decrypted
+content while ovs-vswitchd restarts. The other is for Geneve that the host would route, because each new pair of
+addresses would leave a placeholder SA.
 """
 
 from __future__ import annotations
@@ -12,10 +16,18 @@ from ovenbird.model.cluster import IpsecStage
 
 REQID = 0x6F766E
 """Ties the policies to the SAs, and distinguishes both from those of any other IKE daemon on the host."""
-_SELECTOR = "src 0.0.0.0/0 dst 0.0.0.0/0 proto udp dport 6081"
-_DIRECTIONS = {IpsecStage.SENDING: frozenset({"out"}), IpsecStage.ON: frozenset({"out", "in"})}
+_ANY = "src 0.0.0.0/0 dst 0.0.0.0/0 proto udp"
+_ESP = f"tmpl proto esp reqid {REQID} mode transport"
+_POLICIES = {
+    "out": ("dport 6081 dir out", _ESP),
+    "in": ("dport 6081 dir in", _ESP),
+    "fwd": ("dport 6081 dir fwd", "action block"),
+    "errors": ("sport 6081 dir out", "priority 1 action block flag icmp"),  # after "out": Geneve may have this port too
+}
+"""Name -> the rest of the selector, and the action."""
+_WANTED = {IpsecStage.SENDING: frozenset(_POLICIES) - {"in"}, IpsecStage.ON: frozenset(_POLICIES)}
 _SA = re.compile(rf"^src (\S+) dst (\S+)\n\tproto esp spi 0x(\w+) reqid {REQID} .*\n(?:\t.*\n)*?\taead ", re.M)
-_POLICY = re.compile(r"^src 0.0.0.0/0 dst 0.0.0.0/0 proto \w+ dport 6081 *\n\tdir (\w+) .*\n((?:\t.*\n)*)", re.M)
+_POLICY = re.compile(r"^src 0.0.0.0/0 dst 0.0.0.0/0 proto \w+ (.port 6081) *\n\t(dir \w+) (.*\n(?:\t.*\n)*)", re.M)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -38,14 +50,25 @@ def read_sas(listing: str) -> frozenset[KernelSa]:
 
 
 def read_policies(listing: str) -> frozenset[str]:
-    """Return the directions for which `ip xfrm policy list` has Ovenbird's policy."""
-    return frozenset(direction for direction, template in _POLICY.findall(listing) if f"reqid {REQID} " in template)
+    """Return the names of Ovenbird's policies in `ip xfrm policy list`."""
+    listed = {f"{port} {direction}": rest for port, direction, rest in _POLICY.findall(listing)}
+    return frozenset(
+        name
+        for name, (selector, action) in _POLICIES.items()
+        if (f"reqid {REQID} " if action == _ESP else "action block") in listed.get(selector, "")
+    )
 
 
 def policy_changes(stage: IpsecStage, present: frozenset[str] = frozenset()) -> str:
     """Return the input for `ip -batch` that leaves exactly the policies of a stage."""
-    wanted = _DIRECTIONS.get(stage, frozenset())
-    template = f"tmpl proto esp reqid {REQID} mode transport"
-    lines = [f"xfrm policy update {_SELECTOR} dir {direction} {template}\n" for direction in sorted(wanted - present)]
-    lines += [f"xfrm policy delete {_SELECTOR} dir {direction}\n" for direction in sorted(present - wanted)]
+    wanted = _WANTED.get(stage, frozenset())
+    lines = [
+        f"xfrm policy update {_ANY} {' '.join(_POLICIES[name])}\n" for name in _POLICIES if name in wanted - present
+    ]
+    lines += [f"xfrm policy delete {_ANY} {_POLICIES[name][0]}\n" for name in sorted(present - wanted)]
     return "".join(lines)
+
+
+def read_errors(statistics: str) -> dict[str, int]:
+    """Return the counters of /proc/net/xfrm_stat that are not zero."""
+    return {name: int(count) for name, count in re.findall(r"^(Xfrm\w+)\s+([1-9]\d*)$", statistics, re.M)}

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from ovenbird.model.objects.kinds import (
+    Cluster,
     Declared,
     ExternalNetwork,
     FloatingIP,
@@ -45,6 +46,8 @@ def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> fro
         if before == after:
             continue
         found.add(key)
+        if before and after and _underlay_mtu(before) != _underlay_mtu(after):
+            found.update(Key(kind, name) for kind in ("Network", "Router") for name in new.of_kind(kind))
         for view, state in ((old, before), (new, after)):
             if state:
                 dependents = set(_dependents(key, before, after, view))
@@ -178,6 +181,10 @@ def _network_dependents(
             yield from view.users(user)
         elif old and new and old.security_groups != new.security_groups:
             yield from balancers_of(user, view)
+
+
+def _underlay_mtu(declared: Declared) -> int:
+    return declared.spec.underlay_mtu if isinstance(declared.spec, Cluster) else 0
 
 
 def _inward(declared: Declared | None) -> object:

@@ -5,12 +5,12 @@ This module makes no decisions; see `ovenbird.plan.admission.admit`.
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from ovenbird.model.errors import Problem
-from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.model.objects.kinds import Cluster, Declared, Key
 from ovenbird.plan.objects.inventory import InventoryView
 
 Action = Literal["create", "update", "unchanged", "delete"]
@@ -77,6 +77,12 @@ def change_of(key: Key, old: Declared | None, new: Declared | None) -> Change:
     else:
         action = "unchanged" if (old.spec, old.assigned) == (new.spec, new.assigned) else "update"
     return Change(action=action, key=key, old=old, new=new)
+
+
+def new_underlay_mtu(changes: Iterable[Change], current: int) -> int:
+    """Return the Cluster's `underlay_mtu` after these changes."""
+    specs = (change.new.spec for change in changes if change.new)
+    return next((spec.underlay_mtu for spec in specs if isinstance(spec, Cluster)), current)
 
 
 def _given(declared: Declared | None) -> dict[str, Any]:

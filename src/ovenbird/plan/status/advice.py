@@ -281,7 +281,7 @@ def _agent_remedies(snapshot: Snapshot, host: str) -> list[Remedy]:
         ]
     return [
         Remedy(f"On {host}, run `{command}`; this does not interrupt its workloads or routers", command, host),
-        Remedy("If that does not help, check the firewalls: `ovenbird docs requirements#firewall-ports`"),
+        Remedy("If that does not help, check its clock and the firewalls: `ovenbird docs requirements#firewall-ports`"),
         Remedy(f"Only if its package was removed: install it again, or run `ovenbird host remove {host}`"),
     ]
 

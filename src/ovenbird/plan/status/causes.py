@@ -59,7 +59,7 @@ CAUSES = {
     "host.no_flows": Explains((*_NO_TUNNELS, *_NO_UPLINK)),
     "host.feature_off": Explains(("address.unchecked",)),
     "host.conntrack_full": Explains(_NO_TUNNELS),
-    "host.tunnel_network": Explains(_NO_TUNNELS),
+    "host.tunnel_network": Explains(("host.ipsec", *_NO_TUNNELS)),
     "host.uplink": Explains(("host.no_upstream", "host.vlan_missing", "address.unchecked")),
     "gateway.bad": Explains(_NO_UPLINK),
     "gateway.loss": Explains(_NO_BFD),

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from ovenbird.model.addresses import geneve_mtu
 from ovenbird.model.errors import Problem
 from ovenbird.model.objects.kinds import Network, Port
 from ovenbird.model.problems import first_few
 from ovenbird.plan.northbound.network import DHCP_LEASE_S, Advertised, advertised
-from ovenbird.plan.objects.change import Admission
+from ovenbird.plan.objects.change import Admission, new_underlay_mtu
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext
 from ovenbird.plan.objects.port_settings import ports_in
@@ -110,8 +111,11 @@ def outdated_settings(admission: Admission, old: InventoryView, underlay_mtu: in
     updated = [change.key for change in admission.effective if change.action == "update"]
     networks = {key.name for key in updated if key.kind == "Network"}
     networks |= {each.name for key in updated if key.kind == "Router" for each in new.networks_of(key.name)}
+    new_context = CompileContext(underlay_mtu=new_underlay_mtu(admission.effective, underlay_mtu))
+    if new_context.underlay_mtu != underlay_mtu:
+        networks |= old.of_kind("Network").keys()
     for name in sorted(networks):
-        before, after = (advertised(name, view, context) for view in (old, new))
+        before, after = advertised(name, old, context), advertised(name, new, new_context)
         for settings, remedy in _kept(before, after) if before and after else ():
             yield Outdated(network=name, settings=settings, remedy=remedy, ports=frozenset(ports_in(name, old)))
 
@@ -133,6 +137,15 @@ def guest_warnings(outdated: Iterable[Outdated], running: WorkloadInventory) -> 
         if guests := each.ports & in_use:
             message = f"the running guests of {first_few(sorted(guests))} keep {each.settings}"
             yield Problem(message=message, kind="Network", name=each.network, hint=each.remedy)
+
+
+def foreign_mtu_warnings(underlay_mtu: int, running: WorkloadInventory) -> Iterator[Problem]:
+    """Yield a warning about the guests of other systems, for a change that lowers `underlay_mtu` to this."""
+    if ports := sorted({one.port for one in running.workloads() if one.kind is Kind.FOREIGN and not one.physnets}):
+        yield Problem(
+            message=f"the running guests of {first_few(ports)} belong to another system, and keep their MTU",
+            hint=f"set the MTU of its tunneled networks to {geneve_mtu(underlay_mtu)} or less, and renew their leases",
+        )
 
 
 def _differences(before: Mapping[str, str], after: Mapping[str, str], options: set[str]) -> str:

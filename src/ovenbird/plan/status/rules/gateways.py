@@ -21,6 +21,7 @@ from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, tunnel_loss,
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
 from ovenbird.plan.status.rules.ip_paths import ip_path_findings
+from ovenbird.plan.status.rules.tunnels import tunnel_traffic
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[Reason]:
@@ -139,7 +140,14 @@ def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reaso
             continue
         facts = snapshot.reports[gateway.name].facts if gateway.name in snapshot.reports else NO_FACTS
         if gateway.is_avoided_for_loss and (False in facts.bfd_up.values() or has_loss(facts)):
-            yield degraded("gateway.loss", gateway.name, f"routers avoid gateway {gateway.name}: {gateway.unfit}")
+            message = f"routers avoid gateway {gateway.name}: {gateway.unfit}"
+            if down := sorted(host for host, is_up in facts.bfd_up.items() if is_up is False):
+                step = f"Allow {tunnel_traffic(snapshot.ipsec)} between {gateway.name} and {first_few(down)}"
+                yield degraded(
+                    "gateway.loss", gateway.name, message, Remedy(f"{step}, and check the links between them")
+                )
+            else:
+                yield degraded("gateway.loss", gateway.name, message)
         else:
             message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
             yield degraded(

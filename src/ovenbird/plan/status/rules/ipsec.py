@@ -4,6 +4,7 @@
 |---|---|---|
 | tunnel.no_keys | two hosts that are up have no keys for their tunnel, and may not use plaintext | degraded |
 | host.ipsec | a host cannot negotiate, or cannot replace the keys that it has for a peer that is up | degraded |
+| host.ipsec_offload | a host's NIC may send and accept tunnel packets without encryption | degraded |
 | host.ipsec_stage | the cluster is between two stages without an operation | degraded |
 """
 
@@ -16,6 +17,7 @@ from ovenbird.model.cluster import IKE_PORT, IpsecStage
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.plan.ipsec.negotiation import NO_ANSWER, REJECTED
+from ovenbird.plan.ipsec.stages import OFFLOAD, OFFLOAD_HINT
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded
 from ovenbird.plan.status.rules.tunnels import Pair, by_host
@@ -69,10 +71,25 @@ def ipsec_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the keys and the stage."""
     yield from no_keys_reasons(keyless_pairs(snapshot))
     yield from _negotiation(snapshot)
+    for host, report in sorted(snapshot.reports.items()) if snapshot.ipsec is not IpsecStage.OFF else ():
+        if report.facts.is_offloaded:
+            message = f"the tunnels of {host} may carry plaintext: {OFFLOAD}"
+            yield degraded("host.ipsec_offload", host, message, Remedy(f"On {host}, {OFFLOAD_HINT}"))
     if snapshot.ipsec in (IpsecStage.KEYS, IpsecStage.SENDING) and not snapshot.is_switching_ipsec:
         message = f"the encryption of tunnels was left in the stage {snapshot.ipsec.value}, which accepts plaintext"
         remedy = Remedy("Run `ovenbird ipsec enable` or `ovenbird ipsec disable`")
         yield degraded("host.ipsec_stage", snapshot.cluster, message, remedy)
+
+
+def not_renewed(snapshot: Snapshot) -> dict[tuple[str, str], str]:
+    """Return each host that cannot replace its keys with a peer that is up, with that peer and the cause."""
+    reports = {host: report.facts.ipsec for host, report in snapshot.reports.items() if report.facts.ipsec is not None}
+    return {
+        (host, peer): why
+        for host, report in sorted(reports.items())
+        for peer, why in report.not_renewed.items()
+        if peer in reports
+    }
 
 
 def _negotiation(snapshot: Snapshot) -> Iterator[Reason]:

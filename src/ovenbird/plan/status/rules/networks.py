@@ -10,6 +10,7 @@ from ovenbird.plan.gateways.snapshot import answers_probes
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels
 from ovenbird.plan.status.observation import Reach, Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded
+from ovenbird.plan.status.rules.tunnels import tunnel_traffic
 
 MANAGEMENT, TUNNELS = "host.management_network", "host.tunnel_network"
 
@@ -67,5 +68,5 @@ def _tunnel_network(snapshot: Snapshot) -> Iterator[Reason]:
             is_silent = answers_probes(name, witnesses) is False and bool(own.silent or own.faults)
             if is_silent or (name in dead and reports_without_tunnels(snapshot, name)):
                 message = f"the tunnel network of {name} ({host.endpoint}) has failed; its management network works"
-                hint = "Check the links and switches of the tunnel network, and that UDP port 6081 is open"
+                hint = f"Check the links and switches of the tunnel network, and allow {tunnel_traffic(snapshot.ipsec)}"
                 yield degraded(TUNNELS, name, message, Remedy(hint))
