@@ -26,9 +26,9 @@ def copy_checkout(disk: Path, release: str) -> None:
     (disk / "etc/pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {_WHEELS}\n", encoding="utf-8")
 
 
-def root_with_tools(release: str) -> Path:
-    """Return a root file system with all Debian packages and the checkout's virtual environment."""
-    base, found = root_with_all(release, *TOOLS), wheels(release)
+def root_with_tools(release: str, *packages: str) -> Path:
+    """Return a root file system with the tests' Debian packages, those given, and the virtual environment."""
+    base, found = root_with_all(release, *TOOLS, *packages), wheels(release)
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--bind-ro={found}:{_WHEELS}"]
     pip = f"{PLACE}/.venv/bin/pip install --quiet --no-index --find-links {_WHEELS}"
     install = f"python3 -m venv {PLACE}/.venv && {pip} --requirement /srv/requirements.txt"

@@ -16,6 +16,8 @@ from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
 from tests.hosts.images import MOUNT_OVERLAY
 from tests.kernel.uml_kernel import kernel
 
+from ovenbird.host.ipsec.checks import PACKAGES as STRONGSWAN
+
 RELEASE = "trixie"
 CORE = (
     "tests/ovsdb/test_tls.py::test_abandoned_handshake_does_not_fail_a_drill",
@@ -51,9 +53,9 @@ _TEST = (
 
 def main(tests: list[str]) -> int:
     """Run the given tests, or else `CORE`, and return pytest's exit status. `--guest` comes first, if at all."""
-    root, reports = root_with_tools(RELEASE), CHECKOUT / "reports"
-    reports.mkdir(exist_ok=True)
     guest, tests = (["tests.kernel.uml"], tests[1:]) if tests[:1] == ["--guest"] else ([], tests)
+    root, reports = root_with_tools(RELEASE, *(STRONGSWAN if guest else ())), CHECKOUT / "reports"
+    reports.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="ovenbird-debian-", ignore_cleanup_errors=True) as name:
         directory = Path(name)
         for part in ("disk", "work", "root", "labs"):
