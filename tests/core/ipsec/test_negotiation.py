@@ -16,7 +16,7 @@ from ovenbird.plan.ipsec.negotiation import (
     Peer,
     decide,
 )
-from ovenbird.plan.ipsec.strongswan import Session, read_session
+from ovenbird.plan.ipsec.strongswan import Session, is_leftover, read_session
 from ovenbird.plan.ipsec.xfrm import KernelSa
 
 OWN, PEER = "10.0.0.1", "10.0.0.2"
@@ -104,3 +104,8 @@ def test_rekeying_session_has_the_age_of_its_keys(ike: str, child: str) -> None:
     children = {"geneve-1": {"state": child, "spi-in": "01", "spi-out": "01", "install-time": "5000"}}
     listed = {"uniqueid": "1", "state": ike, "local-host": OWN, "remote-host": PEER, "child-sas": children}
     assert read_session("h2_now", listed | {"initiator": "yes"}) == replace(session(1, 5000), is_rekeying=True)
+
+
+@pytest.mark.parametrize(("state", "is_ignored"), [("REKEYED", True), ("DELETING", True), ("CONNECTING", False)])
+def test_session_that_was_rekeyed_is_not_ended_as_a_failed_attempt(state: str, is_ignored: bool) -> None:
+    assert is_leftover({"uniqueid": "1", "state": state, "initiator": "yes", "child-sas": {}}) is is_ignored

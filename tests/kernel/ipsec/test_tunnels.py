@@ -194,12 +194,16 @@ def offloading(node: Node) -> Iterator[None]:
 
 def test_hardware_offload_is_refused_and_reported(plain: Site) -> None:
     standby = plain.lab.node(plain.standby())
+    restart = Kill(lab=plain.lab, node=standby.name, daemon="vswitchd").inject
     with offloading(standby):
         assert "hardware offload" in refusal(plain)
+        wait_until("the agent has seen it", standby.path("/run/openvswitch/ovs-vswitchd.offloaded").exists)
+    assert "hardware offload" in refusal(plain), "ovs-vswitchd keeps the option until it restarts"
+    restart()
     eventually_sync(lambda: quiet(lambda: switch(plain, "enable")), within_s=30, every_s=1)
     with offloading(standby):
         await_reason(plain, "host.ipsec_offload", f"the tunnels of {standby.name} may carry plaintext")
-    Kill(lab=plain.lab, node=standby.name, daemon="vswitchd").inject()  # it keeps the option until it restarts
+    restart()
 
 
 def test_guest_with_the_old_mtu_is_named_and_probed(plain: Site) -> None:
@@ -299,6 +303,13 @@ def test_rejected_tunnel_packet_is_quoted_only_without_the_policy_for_errors(run
         return underlay.markers
 
     assert markers() == 0
+    sender = site.lab.node(site.active())
+    rule = "type filter hook output priority 0; udp dport 6081 udp sport set 6081;"  # one flow in 65,535 has that port
+    sender.run(["nft", f"table inet port {{ chain out {{ {rule} }}; }}"]).checked()
+    try:
+        assert markers() == 0
+    finally:
+        sender.run(["nft", "delete table inet port"]).checked()
     ip(compute, "xfrm policy delete src 0.0.0.0/0 dst 0.0.0.0/0 proto udp sport 6081 dir out")
     assert markers() > 0
 

@@ -91,7 +91,8 @@ async def gather_facts(
         facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
         decision = chassis.forwarding.decision
         yielded = decision.reason if decision.tunnels is Tunnels.RECEIVE_ONLY else None
-        facts = replace(facts, chassis=chassis.name, yielded=yielded, is_offloaded=is_offloaded(chassis.replica))
+        has_offload = is_offloaded(chassis.replica, chassis.vswitchd_spec.pidfile)
+        facts = replace(facts, chassis=chassis.name, yielded=yielded, is_offloaded=has_offload)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: _explained(spec, answer) for spec, (answer, _) in zip(specs, answers, strict=True)}

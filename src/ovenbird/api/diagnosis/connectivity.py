@@ -71,10 +71,13 @@ class Connectivity:
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)
-        attachments = self._workloads(named)
-        places = _workload_hosts(attachments, named)
+        attachments = {each["port"]: each for each in attachments_json(self._service)}
+        guests = self._guests(set(named) - attachments.keys())
+        places = _workload_hosts(guests | attachments, named)
+        # A guest may ignore pings, so it is a target only by name, or if there is no other workload.
+        senders_only = guests.keys() - attachments.keys() if not named and places.keys() & attachments.keys() else ()
         ports = list(dict.fromkeys(named)) or sample_ports(places, self._service.store.inventory)
-        pings = await self._pings(ports, places, protocol, body.to)
+        pings = await self._pings(ports, places, protocol, body.to, senders_only)
         answers = [_planned(ping) for ping in pings]
         if not body.dry_run and pings:
             reports = await self._send(pings, places)
@@ -93,9 +96,10 @@ class Connectivity:
             "without_keys": [reason.message for reason in no_keys_reasons(self._keyless_pairs())],
         }
 
-    def _workloads(self, named: Collection[str]) -> dict[str, Workload]:
-        """Return the workloads of the declared ports. Raises UserError if a named one belongs to another system."""
-        guests = [] if self._service.running.now().unreadable else guests_json(self._service)
+    def _guests(self, named: Collection[str]) -> dict[str, Workload]:
+        """Return the guests of the declared ports. Raises UserError if a named one belongs to another system."""
+        is_unknown = bool(self._service.running.now().unreadable)
+        guests = [] if is_unknown and not named else guests_json(self._service)
         declared = self._service.store.inventory.of_kind("Port")
         if foreign := sorted({guest["port"] for guest in guests}.intersection(named) - declared.keys()):
             hint = f"test it from the guest, or run `ovenbird trace {foreign[0]} ADDRESS`"
@@ -104,18 +108,25 @@ class Connectivity:
             )
         # A guest that migrates is on two hosts, and attached on one.
         guests.sort(key=lambda guest: guest["status"].get("state") == State.ATTACHED)
-        return {one["port"]: one for one in (*guests, *attachments_json(self._service)) if one["port"] in declared}
+        return {one["port"]: one for one in guests if one["port"] in declared}
 
     def _keyless_pairs(self) -> dict[Crossing, str]:
         nodes = self._service.store.nodes()
         return pairs_without_keys({node.name: node.facts for node in nodes if is_reporting(node.age_s(time.time()))})
 
-    async def _pings(self, ports: Sequence[str], places: Mapping[str, str], protocol: Protocol, to: str) -> list[Ping]:
+    async def _pings(
+        self,
+        ports: Sequence[str],
+        places: Mapping[str, str],
+        protocol: Protocol,
+        to: str,
+        senders_only: Collection[str],
+    ) -> list[Ping]:
         """Return the probes to send; only to `to` if it is given. Raises UserError if no port can send to it."""
         view = self._service.store.inventory
         context = CompileContext(underlay_mtu=self._service.cluster.underlay_mtu)
         if not to:
-            return pings_of(ports, places, view, context, protocol)
+            return pings_of(ports, places, view, context, protocol, senders_only)
         found = []
         for port in ports:
             target = await self._tracer.with_holder(resolve_target(to, Endpoint(Key("Port", port)), view))

@@ -56,4 +56,8 @@ def disable(servers: Servers, dry_run: bool, force: bool, output: str) -> None:
 
 
 def _as_text(result: Mapping[str, Any]) -> str:
-    return "\n  ".join((result["text"], *result.get("steps", ())))
+    if "steps" not in result:
+        return str(result["text"])
+    return "\n  ".join(
+        (result["text"].partition(":")[0] + ":", *result["steps"])
+    )  # the server's line breaks are escaped

@@ -18,10 +18,12 @@ from ovenbird.pki.ca import pem_blocks
 from ovenbird.plan.ipsec.strongswan import (
     ACQUIRE_S,
     CHILD,
+    SETTINGS_VERSION,
     Credentials,
     Session,
     connection,
     daemon_settings,
+    is_leftover,
     read_session,
 )
 from ovenbird.process.atomic_file import read_or_empty, write_atomically
@@ -65,15 +67,13 @@ class Charon:
     async def _prepare(self) -> None:
         if problem := package_problem():
             raise Refused(problem.message, hint=problem.hint)
-        write_atomically(self._settings_file, self._settings())
-
-    def _settings(self) -> str:
         log_file = None if unit.are_enabled() else str(self.spec.log)
-        return daemon_settings(self.spec.control, log_file, int(read_or_empty(_ACQUIRE_TIMEOUT) or ACQUIRE_S))
+        acquire_s = int(read_or_empty(_ACQUIRE_TIMEOUT) or ACQUIRE_S)
+        write_atomically(self._settings_file, daemon_settings(self.spec.control, log_file, acquire_s))
 
     def end_if_outdated(self) -> None:
         """Kill a daemon that an earlier version has started with other settings. Its keys stay in the kernel."""
-        if (running := daemon.find(self.spec)) and read_or_empty(self._settings_file) != self._settings():
+        if (running := daemon.find(self.spec)) and not read_or_empty(self._settings_file).startswith(SETTINGS_VERSION):
             with suppress(ProcessLookupError):
                 os.kill(running.pid, signal.SIGKILL)
 
@@ -96,7 +96,8 @@ class Charon:
     async def sessions(self) -> list[Session]:
         """Return all IKE SAs."""
         *events, _ = await vici.request(self.spec.control, "list-sas", {}, event="list-sa")
-        return [read_session(name, listed) for event in events for name, listed in event.items()]
+        listed = (each for event in events for each in event.items())
+        return [read_session(name, session) for name, session in listed if not is_leftover(session)]
 
     async def start_session(self, connection_name: str) -> None:
         """Begin a negotiation."""

@@ -38,6 +38,8 @@ FAILURES_CHANGED = "ipsec.failures_changed"
 MIN_INTERVAL_S, POLL_S, UNSETTLED_S, FAILING_S, SETTLED_S = 0.2, 1.0, 2.0, 10.0, 30.0
 ABSENT_PEERS_S = 3.0
 """A starting host stops waiting for keys when no further peer has answered for this long."""
+ERRORS_EVERY_S = 300.0
+"""Each change of a counter costs a write to the database, and some rise all the time while a peer is down."""
 
 _STATISTICS = Path("/proc/net/xfrm_stat")
 
@@ -69,13 +71,16 @@ class EncryptedTunnels:
         self._silent: frozenset[str] = frozenset()
         self._progress_s = self._failing_since_s = math.inf
         self._failure = ""
+        self._errors: dict[str, int] = {}
+        self._errors_read_s = -math.inf
 
     def add_facts(self, facts: HostFacts) -> HostFacts:
         """Add this section to the host report, and learn from that report which tunnels pass nothing."""
         faults = facts.tunnels.faults if facts.tunnels is not None else ()
         self._silent = frozenset(fault.peer for fault in faults if not fault.path_mtu)
-        errors = read_errors(read_or_empty(_STATISTICS))
-        return replace(facts, ipsec=self._report and replace(self._report, errors=errors))
+        if time.monotonic() - self._errors_read_s >= ERRORS_EVERY_S:
+            self._errors, self._errors_read_s = read_errors(read_or_empty(_STATISTICS)), time.monotonic()
+        return replace(facts, ipsec=self._report and replace(self._report, errors=self._errors))
 
     async def run(self) -> None:
         """Run until cancelled."""

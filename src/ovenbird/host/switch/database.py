@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from functools import lru_cache
+from pathlib import Path
 from typing import Any, TypeVar
 
 from ovenbird.ovsdb import Client, ConstraintViolation, Replica, Row, Transaction
@@ -25,6 +27,7 @@ from ovenbird.plan.chassis.switch import (
     WantedBridge,
     WantedPort,
 )
+from ovenbird.process.atomic_file import read_or_empty, write_atomically
 
 T = TypeVar("T")
 DATABASE = "Open_vSwitch"
@@ -43,10 +46,16 @@ def root_row(replica: Replica) -> Row | None:
     return next(iter(replica.table("Open_vSwitch").values()), None)
 
 
-def is_offloaded(replica: Replica | None) -> bool:
-    """Return whether ovs-vswitchd is configured to hand flows to the NIC."""
+def is_offloaded(replica: Replica | None, pidfile: Path) -> bool:
+    """Return whether ovs-vswitchd may hand flows to the NIC. It goes on with that until it restarts."""
     root = root_row(replica) if replica is not None else None
-    return root is not None and root["other_config"].get("hw-offload", "").lower() == "true"
+    mark, pid = pidfile.with_suffix(".offloaded"), read_or_empty(pidfile)
+    is_marked = bool(pid) and read_or_empty(mark) == pid
+    is_set = root is not None and root["other_config"].get("hw-offload", "").lower() == "true"
+    if is_set and pid and not is_marked:
+        with suppress(OSError):
+            write_atomically(mark, pid)
+    return is_set or is_marked
 
 
 def remote_chassis(port: Row) -> str:

@@ -396,7 +396,7 @@ class HostFacts:
     """False from older agents, which reject a configuration with that field."""
     reads_ipsec: bool = False
     is_offloaded: bool = False
-    """Whether Open vSwitch has `other_config:hw-offload`."""
+    """Whether Open vSwitch has `other_config:hw-offload`, or has not restarted since its removal."""
     ipsec: IpsecReport | None = None
     """None unless this chassis uses IPsec."""
     ipsec_check: IpsecCheckReport | None = None

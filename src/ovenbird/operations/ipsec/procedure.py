@@ -62,7 +62,8 @@ class SwitchIpsec(ClusterWideProcedure):
             self.records.require(Requirements(), problems)
         if dry_run:
             heading = f"the preflight checks passed; {len(chassis)} chassis would take these steps together:"
-            return not_started(heading) | {"steps": list(remaining_steps(stage, target))}
+            steps = list(remaining_steps(stage, target))
+            return not_started("\n  ".join((heading, *steps))) | {"steps": steps}
         return await self.records.start(request)
 
     async def advance(self, operation: Operation) -> Step:

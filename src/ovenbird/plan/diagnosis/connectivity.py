@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network
 from itertools import chain, pairwise, zip_longest
@@ -62,6 +62,7 @@ def pings_of(
     view: InventoryView,
     context: CompileContext,
     protocol: Protocol = Protocol(),  # noqa: B008 - it is frozen
+    senders_only: Collection[str] = (),
 ) -> list[Ping]:
     """Return the IPv4 and IPv6 probes of these ports. `places` maps each attached port to its host.
 
@@ -70,6 +71,7 @@ def pings_of(
     found = []
     for port in ports:
         others = [other for other in (*ports[ports.index(port) + 1 :], *ports) if other != port]
+        others = [other for other in others if other not in senders_only]
         for ipv6 in (False, True):
             for about, target in _targets(port, others, places, view, ipv6=ipv6):
                 ping = ping_to(port, target, about, places, view, context, protocol)

@@ -13,6 +13,8 @@ from ovenbird.plan.ipsec.xfrm import REQID, KernelSa
 CHILD = "geneve"
 IKE_PROPOSAL, ESP_PROPOSAL = "aes256gcm16-prfsha256-ecp256", "aes256gcm16-ecp256-esn"
 PLUGINS = ("nonce", "openssl", "pem", "pkcs1", "pkcs8", "x509", "kernel-netlink", "socket-default", "vici")
+SETTINGS_VERSION = "# Version 2"
+"""The first line of strongswan.conf. The agent restarts a charon that has other settings."""
 ACQUIRE_S, _FORMER_ACQUIRE_S = 30, 86_000
 """The kernel's default for `net.core.xfrm_acq_expires`, and the least that earlier versions have left there."""
 
@@ -56,7 +58,8 @@ def daemon_settings(control_socket: str, log_file: str | None, acquire_s: int = 
     if log_file:
         file = f"path = {log_file}\n time_format = %FT%T\n flush_line = yes\n {levels}"
         logging = f"journal {{\n default = -1\n }}\n filelog {{\n own {{\n {file}\n }}\n }}"
-    return f"""charon-systemd {{
+    return f"""{SETTINGS_VERSION}
+charon-systemd {{
  load = {" ".join(PLUGINS)} kdf constraints
  port = {IKE_PORT}
  port_nat_t = 0
@@ -126,6 +129,11 @@ def connection(own: Host, peer: Host, credentials: Credentials) -> dict[str, Any
         "remote": {"auth": "pubkey", "id": f"fqdn:{peer.name}"},
         "children": {CHILD: child},
     }
+
+
+def is_leftover(listed: Mapping[str, Any]) -> bool:
+    """Return whether a `list-sa` event is a replaced session. A peer that missed the rekeying has its keys in it."""
+    return listed.get("state") in ("REKEYED", "DELETING") and not listed.get("child-sas")
 
 
 def read_session(name: str, listed: Mapping[str, Any]) -> Session:

@@ -19,7 +19,7 @@ REQID = 0x6F766E
 _ANY = "src 0.0.0.0/0 dst 0.0.0.0/0 proto udp"
 _ESP = f"tmpl proto esp reqid {REQID} mode transport"
 _POLICIES = {
-    "out": ("dport 6081 dir out", _ESP),
+    "out": ("dport 6081 dir out", f"flag icmp {_ESP}"),  # encrypts the errors about Geneve from source port 6081
     "in": ("dport 6081 dir in", _ESP),
     "fwd": ("dport 6081 dir fwd", "action block"),
     "errors": ("sport 6081 dir out", "priority 1 action block flag icmp"),  # after "out": Geneve may have this port too
@@ -55,16 +55,15 @@ def read_policies(listing: str) -> frozenset[str]:
     return frozenset(
         name
         for name, (selector, action) in _POLICIES.items()
-        if (f"reqid {REQID} " if action == _ESP else "action block") in listed.get(selector, "")
+        if (f"reqid {REQID} " if _ESP in action else "action block") in listed.get(selector, "")
     )
 
 
 def policy_changes(stage: IpsecStage, present: frozenset[str] = frozenset()) -> str:
     """Return the input for `ip -batch` that leaves exactly the policies of a stage."""
     wanted = _WANTED.get(stage, frozenset())
-    lines = [
-        f"xfrm policy update {_ANY} {' '.join(_POLICIES[name])}\n" for name in _POLICIES if name in wanted - present
-    ]
+    written = wanted if wanted - present else ()  # the others may be those of an earlier version
+    lines = [f"xfrm policy update {_ANY} {' '.join(_POLICIES[name])}\n" for name in _POLICIES if name in written]
     lines += [f"xfrm policy delete {_ANY} {_POLICIES[name][0]}\n" for name in sorted(present - wanted)]
     return "".join(lines)
 
