@@ -21,6 +21,7 @@ from ovenbird.plan.ipsec.xfrm import KernelSa, read_sas
 from ovenbird_lab.drill.connections.site import BALANCER, COMPUTE, GATEWAYS, UPSTREAM, Site, wait_until
 from ovenbird_lab.drill.connections.traffic import PORT
 from ovenbird_lab.drill.load.testbed import document
+from ovenbird_lab.drill.run.cluster_settings import configure
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.wiring import in_network_of
@@ -44,9 +45,7 @@ def set_cluster(site: Site, **fields: object) -> None:
 
 def make_room(site: Site, underlay_mtu: int = UNDERLAY_MTU) -> None:
     """Change `underlay_mtu`, which restarts the agents."""
-    before = site._agent_starts()
-    set_cluster(site, underlay_mtu=underlay_mtu)
-    wait_until("the agents have restarted", lambda: all(map(int.__gt__, site._agent_starts(), before)))
+    configure(site.lab, underlay_mtu=underlay_mtu)
     wait_until("the cluster is healthy", lambda: site.api.get("/v1/status")["verdict"] == "healthy")
 
 
