@@ -84,13 +84,11 @@ class Underlay(Capture):
     """Records all frames of the underlay. Afterwards, `markers` counts how often a workload's data was readable."""
 
     def __init__(self, lab: Lab) -> None:
-        self._file = tempfile.NamedTemporaryFile()  # noqa: SIM115
-        super().__init__(lab.fabric, "underlay", ["-Z", "root", "-U", "-w", self._file.name])
+        super().__init__(lab.fabric, "underlay", ["-U", "-w", "-"])
 
     def __exit__(self, *error: object) -> None:
+        recorded = self._packets.read_bytes()
         super().__exit__(*error)
-        with self._file:
-            recorded = Path(self._file.name).read_bytes()
         assert recorded, "nothing was captured"
         self.markers = recorded.count(MARKER)
 
