@@ -65,6 +65,9 @@ OUTGOING = "outgoing: [{address: 172.16.0.9, networks: [green]}]"
 FURTHER = "further: [{network: partner}]"
 UDP, INTERNAL = "network: public, protocol: udp", "network: green"
 OF_A = "the outbound connections of Port/a"
+WITH_NARROWER_ROUTE = router("routes: [{to: 10.7.0.0/24, via: 192.168.1.11}, {to: 10.7.0.0/25, via: 192.168.1.12}]")
+ONLY_ROUTE_HAS_SNAT = router("routes: [{to: 10.7.0.0/24, via: 192.168.1.11, snat: true}]", "snat: false")
+WITHOUT_SNAT = router("gateways: {mode: active-active, active: 2}", "snat: false")
 
 
 @pytest.mark.parametrize(
@@ -83,10 +86,19 @@ OF_A = "the outbound connections of Port/a"
         ([router()], floating_ip("stateless: true"), OF_A),
         ([router(external="snat: false")], floating_ip(), OF_A),
         ([spread()], floating_ip(), OF_A),
+        (
+            [router(), floating_ip()],
+            floating_ip("distributed: true"),
+            "the connections of Port/a through FloatingIP/ip",
+        ),
         ([router(), floating_ip()], floating_ip(port="b"), "the connections of Port/a through FloatingIP/ip"),
         ([router(), balancer("a", UDP)], balancer("b", UDP), "the UDP flows to the removed targets Port/a"),
         ([router(external="snat: false"), balancer("a")], balancer("b"), "the connections from outside to the removed"),
         ([spread(), balancer("a")], balancer("b", number=81), "the connections from outside to the removed"),
+        ([router(), balancer("a")], balancer("a", INTERNAL), "the connections through LoadBalancer/lb"),
+        ([router(), balancer("a")], balancer("b", UDP), "the connections through LoadBalancer/lb"),
+        ([routes("via: 192.168.1.11")], WITH_NARROWER_ROUTE, "the connections to 10.7.0.0/25 that change"),
+        ([ONLY_ROUTE_HAS_SNAT], ONLY_ROUTE_HAS_SNAT.replace(".0.1,", ".0.5,"), "the outbound connections from 10.7"),
         ([spread("failover: controller")], balancer("a"), "the external connections of Port/a"),
     ],
 )
@@ -102,8 +114,8 @@ def test_change_that_breaks_connections_names_them(before, change, named):
         ([router()], router(external=OUTGOING)),
         ([router()], routes("via: 192.168.1.11, snat: true")),
         ([router()], floating_ip()),
-        ([router(), floating_ip()], floating_ip("distributed: true")),
         ([spread()], balancer("a")),
+        ([WITHOUT_SNAT], WITHOUT_SNAT.replace("active: 2", "active: 3")),
         ([spread(), balancer("a")], balancer("b")),
         ([router(), balancer("a")], balancer("b", number=81)),
         ([router(), balancer("a", INTERNAL)], balancer("b", INTERNAL)),

@@ -59,14 +59,16 @@ def old() -> Inventory:
 def test_router_that_becomes_active_active_fails_over_by_bfd(before: str) -> None:
     base = applied(Inventory(), before)[0] if before else Inventory()
     inventory, warnings = applied(base, "mode: active-active")
-    assert (is_moved_by_the_controller(inventory), warnings) == (False, "")
+    broken = "this change breaks the connections through the router's NAT and load balancers"
+    assert (is_moved_by_the_controller(inventory), warnings) == (False, broken if before else "")
     assert [port.binding for port in gateway_ports_of(router(inventory))] == ["cr-r_1_gw_public", "cr-r_2_gw_public"]
     assert read_object(object_row(router(inventory))) == router(inventory)
 
 
 def test_old_router_stays_readable_for_older_hosts_when_it_is_edited(old: Inventory) -> None:
     inventory, warnings = applied(old, "mode: active-active, active: 3")
-    assert (is_moved_by_the_controller(inventory), warnings) == (True, "")
+    assert is_moved_by_the_controller(inventory)
+    assert warnings == "this change breaks most outbound connections through the router's SNAT"
     row = object_row(router(inventory))
     assert json.loads(row["assigned"]).keys() == {"address", "mac", "others"}
     assert "failover" not in row["spec"]

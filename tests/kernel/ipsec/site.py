@@ -18,8 +18,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.host.ipsec import vici
 from ovenbird.plan.ipsec.xfrm import KernelSa, read_sas
-from ovenbird_lab.drill.connections.site import BALANCER, COMPUTE, GATEWAYS, UPSTREAM, Site, wait_until
-from ovenbird_lab.drill.connections.traffic import PORT
+from ovenbird_lab.drill.connections.site import COMPUTE, GATEWAYS, ROUTER_ADDRESS, UPSTREAM, Site, wait_until
 from ovenbird_lab.drill.load.testbed import document
 from ovenbird_lab.drill.run.cluster_settings import configure
 from ovenbird_lab.lab.lab import Lab
@@ -29,13 +28,6 @@ from ovenbird_lab.lab.wiring import in_network_of
 CHASSIS = (*GATEWAYS, COMPUTE)
 UNDERLAY_MTU = 1463
 MARKER = b"WORKLOAD-SECRET!"
-_SEND = f"""
-import socket, time
-sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-for _ in range(20_000):
-    sender.sendto({MARKER!r} * 4, ("{BALANCER}", {PORT}))
-    time.sleep(0.05)
-"""
 
 
 def set_cluster(site: Site, **fields: object) -> None:
@@ -95,8 +87,11 @@ class Underlay(Capture):
 
 @contextmanager
 def sending_markers(site: Site) -> Iterator[None]:
-    """Send datagrams with the marker from outside to the workloads, which need not be running."""
-    sender = site.lab.outside.popen(["python3", "-I", "-c", _SEND], start_new_session=True)
+    """Ping a workload from outside, with the marker as the payload. The workload need not be running."""
+    address = site.api.get("/v1/objects/Port/vm1")["assigned"]["address"]
+    site.lab.outside.run(["ip", "route", "replace", address, "via", ROUTER_ADDRESS]).checked()
+    argv = ["ping", "-q", "-i0.05", "-c20000", "-s80", f"-p{MARKER.hex()}", address]
+    sender = site.lab.outside.popen(argv, stdout=subprocess.DEVNULL, start_new_session=True)
     try:
         yield
     finally:

@@ -58,6 +58,7 @@ GUEST_MAC = "52:54:00:00:00:21"
 PLUG = f"""
 ip netns add guest
 ip link add guest up type veth peer name eth0 netns guest address {GUEST_MAC}
+ip -n guest link set eth0 up
 ovs-vsctl add-port br-int guest -- set Interface guest external_ids:iface-id=guest
 """
 LARGE_GENEVE = "udp dport 6081 ip length > 140 counter"

@@ -267,3 +267,29 @@ def test_health_check_follows_the_holder_of_a_virtual_ip(site: Site) -> None:
             answers(site.outside, {f"tcp {CHECKED} 80": f"vm3 {source}"})
             assert not warnings()
         is_shown(moving=False, secondary=True)
+
+
+def test_host_of_a_target_may_write_its_result_without_a_recompute_of_northd(site: Site) -> None:
+    """SB would otherwise refuse all transactions of that host, for as long as it has a result to write."""
+    sbctl = ["ovn-sbctl", "--no-leader-only", "--db=unix:/run/ovn/ovnsb_db.sock"]
+    if not site.central().run([*sbctl, "--columns=chassis_name", "list", "Service_Monitor"]).ok:
+        pytest.skip("before OVN 24.03, any host may write the status")
+
+    def chassis_names() -> dict[str, str]:
+        return {
+            row["logical_port"]: row["chassis_name"]
+            for row in site.sb("Service_Monitor", "logical_port", "chassis_name")
+        }
+
+    with ExitStack() as stack:
+        site.apply(CHECKED_DECLARED)
+        stack.callback(site.cli, "delete", "-f", "-", given=CHECKED_DECLARED)
+        host = eventually_sync(lambda: chassis_names().get("vm1"), within_s=20)
+        for node in site.centrals:
+            stack.callback(node.run, ["ovn-appctl", "-t", "ovn-northd", "resume"])
+            node.run(["ovn-appctl", "-t", "ovn-northd", "pause"])
+        stale = {"op": "update", "table": "Service_Monitor", "where": [], "row": {"chassis_name": ""}}
+        site.central().run(
+            ["ovsdb-client", "transact", "unix:/run/ovn/ovnsb_db.sock", json.dumps(["OVN_Southbound", stale])]
+        ).checked()
+        eventually_sync(lambda: chassis_names()["vm1"] == host, within_s=2)

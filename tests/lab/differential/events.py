@@ -175,6 +175,9 @@ class Events:
         else:
             self.bench.remove([edit.key])
         self.bench.realised()
+        if "another MAC address" in str(warnings):  # the next event does not wait for the neighbors
+            shell(self.bench.outside, "ip neighbor flush all")
+            shell(self.bench.lab.node("c1"), "ovn-sbctl --all destroy MAC_Binding")
         return [f"{name} has stopped, with the warnings {warnings}" for name in silent]
 
     def migration(self) -> list[str]:

@@ -31,6 +31,7 @@ from ovenbird_lab.lab.lab import Lab
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(Topology.of(LAB_FILE))]
 
 VIP, PORT, SIZE = "172.16.0.120", 8443, 8000
+UDP_VIP, VIRTUAL_IP = "172.16.0.121", "192.168.1.50"
 PREFIX, BEHIND = "10.7.0.0/24", ("10.7.0.2", "10.7.0.3")
 """The addresses behind a workload select different gateway ports."""
 NARROW_LINK = f"""
@@ -76,13 +77,22 @@ def balance(site: Site, target: str) -> str:
 
 
 @contextlib.contextmanager
-def narrow_link(site: Site, workload: str, *, is_routed: bool) -> Iterator[None]:
-    """Put a client behind a workload, which forwards only small packets to it, as a VPN does."""
+def narrow_link(site: Site, workload: str, *, via: str) -> Iterator[None]:
+    """Put a client behind a workload, which forwards only small packets to it, as a VPN does.
+
+    Without a next hop, it masquerades. Load balancers would let the switch's conntrack repair the routed errors.
+    """
     compute, router = site.lab.node(COMPUTE), site.api.get(f"/v1/objects/Router/{ROUTER}")["spec"]
+    balancers = site.api.get("/v1/objects", query={"kind": "LoadBalancer"})["objects"] if via else []
     shell(compute, NARROW_LINK.replace("WORKLOAD", workload))
     site.lab.outside.run(["nft", COUNT_PRIVATE]).checked()
-    if is_routed:
-        via = site.api.get(f"/v1/objects/Port/{workload}")["assigned"]["address"]
+    for balancer in balancers:
+        site.api.post("/v1/delete", {"objects": [{"kind": "LoadBalancer", "name": balancer["name"]}]})
+    if via == VIRTUAL_IP:
+        apply(site, "Port", "next-hop", {"network": "blue", "address": via, "holders": [workload]})
+        shell(compute, f"ip -n {workload} address add {via}/32 dev eth0")
+        compute.workload(workload).run(["arping", "-c2", "-U", "-I", "eth0", via])
+    if via:
         apply(site, "Router", ROUTER, router | {"routes": [{"to": PREFIX, "via": via, "snat": True}]})
     else:
         compute.workload(workload).run(["nft", MASQUERADE]).checked()
@@ -92,6 +102,8 @@ def narrow_link(site: Site, workload: str, *, is_routed: bool) -> Iterator[None]
         shell(compute, f"ip -n {workload} link del in; ip netns del behind; ip netns exec {workload} nft flush ruleset")
         shell(site.lab.outside, "nft delete table ip seen")
         apply(site, "Router", ROUTER, router)
+        for balancer in balancers:
+            apply(site, "LoadBalancer", balancer["name"], balancer["spec"])
 
 
 def download(site: Site, listener: socket.socket, source: str) -> tuple[str, int]:
@@ -110,20 +122,21 @@ def download(site: Site, listener: socket.socket, source: str) -> tuple[str, int
 
 
 @pytest.mark.parametrize(
-    ("workload", "is_routed"),
-    [("vm1", False), ("vm2", False), ("web2", False), ("vm2", True)],
-    ids=["first-port", "second-port", "load-balancer-target", "routed-prefix"],
+    ("workload", "next_hop"),
+    [("vm1", ""), ("vm2", ""), ("web2", ""), ("vm2", "port"), ("vm2", VIRTUAL_IP)],
+    ids=["first-port", "second-port", "load-balancer-target", "routed-prefix", "prefix-behind-a-virtual-ip"],
 )
-def test_icmp_errors_of_a_workload_reach_the_server_translated(site: Site, workload: str, is_routed: bool) -> None:
+def test_icmp_errors_of_a_workload_reach_the_server_translated(site: Site, workload: str, next_hop: str) -> None:
+    via = site.api.get(f"/v1/objects/Port/{workload}")["assigned"]["address"] if next_hop == "port" else next_hop
     with entered(network_namespace(site.lab.outside)):
         listener = socket.create_server((UPSTREAM, PORT))
-    with listener, narrow_link(site, workload, is_routed=is_routed):
+    with listener, narrow_link(site, workload, via=via):
         for source in BEHIND:
             ping = f"ip netns exec behind ping -c1 -W1 -I {source} {UPSTREAM}"
             eventually_sync(lambda ping=ping: site.lab.node(COMPUTE).run(ping.split()).ok, within_s=20)
         downloads = [download(site, listener, source) for source in BEHIND * 4]
         assert [size for _, size in downloads] == [SIZE] * 8
-        assert len({address for address, _ in downloads}) == (2 if is_routed else 1)
+        assert len({address for address, _ in downloads}) == (2 if via else 1)
         assert "packets 0 " in shell(site.lab.outside, "nft list table ip seen")
 
 
@@ -151,6 +164,34 @@ def test_replacing_a_target_keeps_the_outbound_connections_of_both_workloads(sit
         inbound.opened = []
         inbound.open("to the new target", outside, "tcp", (VIP, PORT), is_download=True)
         assert inbound.unanswered(within_s=10) == []
+
+
+@pytest.mark.parametrize("target", ["vm1", "vm2"])
+def test_fragmented_udp_reply_comes_from_the_load_balancer(site: Site, target: str) -> None:
+    if site.datapath() != "system" and capabilities_of(site.lab.node("c1")).separates_nat_zones:
+        pytest.skip("the userspace datapath passes no such fragments on any router: limits.md#fragments")
+    listener = {"port": PORT, "targets": [{"port": target}]}
+    apply(
+        site, "LoadBalancer", "large", {"network": "public", "address": UDP_VIP, "protocol": "udp", "ports": [listener]}
+    )
+    with entered(namespace(site, target)):
+        server = socket.socket(type=socket.SOCK_DGRAM)
+    with entered(network_namespace(site.lab.outside)):
+        client = socket.socket(type=socket.SOCK_DGRAM)
+
+    def gets_a_large_reply() -> bool:
+        client.send(b"?")
+        with contextlib.suppress(TimeoutError):
+            server.sendto(bytes(2500), server.recvfrom(1)[1])
+            return len(client.recv(SIZE)) == 2500
+        return False
+
+    with server, client:
+        server.bind(("", PORT))
+        server.settimeout(1)
+        client.connect((UDP_VIP, PORT))
+        client.settimeout(1)
+        eventually_sync(gets_a_large_reply, within_s=5)
 
 
 def test_inbound_traffic_needs_no_mac_binding_on_the_transit_switch(site: Site) -> None:

@@ -36,7 +36,12 @@ from ovenbird_lab.drill.load.testbed import document
 from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab.lab import Lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.topology(Topology.of(LAB_FILE, agents=False))]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(900),
+    pytest.mark.destructive,
+    pytest.mark.topology(Topology.of(LAB_FILE, agents=False)),
+]
 
 WITH_GATEWAY_ROUTERS, WITH_POLICY_BY_PORT = "2bf283df", "d29fab43"
 INTERNAL = "192.168.1.80"
@@ -137,7 +142,12 @@ def test_upgrade_keeps_rows_and_connections_until_the_router_is_converted(lab: L
         upgrade(site, COMPUTE)
         assert declare_second_router(site)
         assert lost(endpoints) == {}
-    eventually_sync(lambda: router_rows(site) == rows, within_s=20)
+
+    def has_the_same_rows() -> bool:
+        assert router_rows(site) == rows
+        return True
+
+    eventually_sync(has_the_same_rows, within_s=20)
     assert (site.placement(), unconverted(site)) == (placement, [f"Router/{ROUTER}"])
 
     site.apply(with_failover(site, "bfd"))

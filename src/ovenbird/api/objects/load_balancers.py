@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from ovenbird.api.objects.schemas import TargetHealth
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network
 from ovenbird.plan.northbound.load_balancers import excluded_in
 from ovenbird.plan.status.load_balancers import by_target, load_balancer_view
 from ovenbird.plan.status.observation import LoadBalancerView
@@ -51,7 +52,13 @@ def _view(service: ControllerService, key: Key) -> LoadBalancerView | None:
 def _views(service: ControllerService, balancers: Iterable[Declared]) -> tuple[LoadBalancerView, ...]:
     inventory, announced = service.store.inventory, service.sb.announced()
     monitors = by_target(service.sb.service_monitors().values() if service.sb.synced else ())
-    return tuple(
-        load_balancer_view(declared, inventory, monitors, announced, excluded_in(service.nb.index, declared.name))
-        for declared in balancers
-    )
+    views = []
+    for declared in balancers:
+        view = load_balancer_view(
+            declared, inventory, monitors, announced, excluded_in(service.nb.index, declared.name)
+        )
+        name = declared.spec.network if isinstance(declared.spec, LoadBalancer) else ""
+        network = inventory.spec(Network, name)
+        is_unserved = network and network.physnet is not None and service.nb.capabilities.arp_proxy_answers_localnet
+        views.append(replace(view, unserved_network=name) if is_unserved else view)
+    return tuple(views)

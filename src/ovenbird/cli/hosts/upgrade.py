@@ -44,9 +44,15 @@ def plan(servers: Servers, output: str) -> None:
     """Show the upgrade order, each host's impact and any blockers."""
     seen = _view(servers)
     if "rerouted" not in seen:  # the server is older than this command
-        routers = servers.client().get("/v1/objects/Router")["objects"]
-        seen["rerouted"] = [router["name"] for router in routers if router["assigned"].get("bfd_failover")]
+        routers = servers.client().get("/v1/objects", query={"kind": "Router"})["objects"]
+        seen["rerouted"] = [router["name"] for router in routers if _spreads_snat(router)]
     emit(seen, output, lambda: "\n".join(as_plan(seen)))
+
+
+def _spreads_snat(router: Mapping[str, Any]) -> bool:
+    external, routes = router["spec"].get("external", {}), router["spec"].get("routes", ())
+    has_snat = external.get("snat", True) or external.get("snat6") or any(route.get("snat") for route in routes)
+    return bool(router["assigned"].get("bfd_failover") and has_snat)
 
 
 @upgrade.command(epilog="Example: ovenbird upgrade status")

@@ -23,7 +23,7 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "Chassis_Private": ("name", "chassis", "nb_cfg", "nb_cfg_timestamp"),
     "Port_Binding": ("logical_port", "type", "chassis", "up", "virtual_parent"),
     "HA_Chassis_Group": ("name", "ref_chassis"),
-    "Service_Monitor": ("ip", "port", "protocol", "logical_port", "status"),
+    "Service_Monitor": ("ip", "port", "protocol", "logical_port", "status", "chassis_name"),
 }
 GATEWAY_BINDING_TYPES = ("chassisredirect", "l3gateway")
 """Port_Binding types that show the active gateway: of a distributed gateway port and a gateway router (ovn-sb(5))."""

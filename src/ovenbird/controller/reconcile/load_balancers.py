@@ -59,12 +59,31 @@ class DeadTargets:
             new, before = set() if before is None else known - before, known if self._sb.synced else None
             if known and self._is_leader() and (hosts := self._bound()) is not None:
                 with contextlib.suppress(OvsdbError):  # the next round retries
+                    await self._authorize_hosts(hosts)
                     await self._use_until_checked(new, hosts)
                     await self._mark_offline(hosts, self._dead())
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_INTERVAL_S):
                     while rows("Service_Monitor").keys() <= known:
                         await self._sb.changing.next_change()
+
+    async def _authorize_hosts(self, hosts: Mapping[str, str]) -> None:
+        """Name the chassis of each target in its row. Since OVN 24.03, RBAC lets only that one write the status.
+
+        ovn-northd does so only when it recomputes. Until then, SB refuses every transaction of the target's host.
+        """
+        chassis = {host: row["name"] for host, row in self._sb.chassis().items()}
+        wanted = {
+            uuid: chassis[hosts[row["logical_port"]]]
+            for uuid, row in self._sb.replica.table("Service_Monitor").items()
+            if "chassis_name" in row and hosts.get(row["logical_port"]) in chassis
+        }
+        rows = self._sb.replica.table("Service_Monitor")
+        if stale := {uuid: name for uuid, name in wanted.items() if rows[uuid]["chassis_name"] != name}:
+            txn = Transaction("chassis of load balancer targets")
+            for uuid, name in stale.items():
+                txn.update("Service_Monitor", {"chassis_name": name}, where=[("_uuid", "==", uuid)])
+            await self._sb.client.transact(txn, timeout_s=WRITE_S)
 
     async def _use_until_checked(self, new: set[str], hosts: Mapping[str, str]) -> None:
         """Clear the status "offline" that OVN 26.09 gives new targets. ovn-controller would restore a real result."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import grp
 import logging
-import math
 import pwd
 import shutil
 import time
@@ -24,6 +23,7 @@ from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import BgpReport, CheckResult, DaemonReport, State
 from ovenbird.plan.bgp.bird import Session, configuration, ended_by_bfd, read_sessions, uplink_finding
+from ovenbird.plan.bgp.flaps import Flaps
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import cpu_priority, daemon, unit
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -104,11 +104,6 @@ QUERY_TIMEOUT_S = 1.0
 CONFIGURE_S = 5.0
 STARTUP_GRACE_S = 8.0
 """How long sessions may take to come up after BIRD starts. Until then, a missing session is not a failure."""
-RETURN_S = 5.0
-"""How long a session that BFD has ended may take to return, if the neighbor still answers pings.
-
-A link that is merely full drops a few BFD packets in a row now and then. The routers would only fill the next one.
-"""
 PINGS_S, PING_EVERY_S = 0.1, 0.02
 PROGRAM = "bird"
 USER = "bird"
@@ -128,7 +123,7 @@ class Bird:
         self._began_s = time.monotonic()
         self._was_up = False
         self._has_answered = False
-        self._flapped_s = -math.inf
+        self._flaps = Flaps()
         self.sessions: tuple[Session, ...] = ()
         self.finding = CheckResult(State.UNKNOWN, "BIRD has not been queried yet")
 
@@ -192,11 +187,10 @@ class Bird:
         self._has_answered = True
         before, self.sessions = self.sessions, read_sessions(lines)
         found = uplink_finding(self.sessions)
-        if found.state is State.BAD and await _any_answers(ended_by_bfd(before, self.sessions)):
-            self._flapped_s = time.monotonic()
-        elif found.state is State.OK:
-            self._flapped_s = -math.inf
-        if time.monotonic() - self._flapped_s < RETURN_S:
+        may_be_full = found.state is State.BAD and await _any_answers(ended_by_bfd(before, self.sessions))
+        is_up = found.state is State.OK
+        self._flaps = self._flaps.after(time.monotonic(), is_up=is_up, has_flapped=may_be_full)
+        if self._flaps.are_excused(time.monotonic()):
             return CheckResult(State.UNKNOWN, "BFD has ended the BGP session, but the neighbor answers pings")
         self._was_up = self._was_up or found.state is State.OK
         if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:

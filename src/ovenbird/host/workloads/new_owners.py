@@ -32,20 +32,31 @@ class NewOwners:
     async def run(self) -> None:
         """Follow the bindings until cancelled."""
         await self._chassis.settled.wait()
-        async with Replica(self._southbound, _TABLES, where=self._where()) as replica, asyncio.TaskGroup() as group:
-            group.create_task(self._follow_switch(replica))
+        # A condition other than "==" would make ovsdb-server scan all bindings whenever this host's ports change.
+        with_balancers: dict[str, list[Condition]] = {
+            "Port_Binding": [("external_ids", "includes", {HAS_BALANCERS: "true"})]
+        }
+        async with (
+            Replica(self._southbound, _TABLES, where=self._where()) as own,
+            Replica(self._southbound, _TABLES, where=with_balancers) as balancers,
+            asyncio.TaskGroup() as group,
+        ):
             known: set[Ownership] | None = None
-            async for _ in replica.changes():
-                before, known = known, ownerships(replica.table("Port_Binding").values())
-                if before is not None and known - before:
-                    group.create_task(self._announce(known - before))
+
+            async def follow(replica: Replica) -> None:
+                nonlocal known
+                async for _ in replica.changes():
+                    if own.synced and balancers.synced:
+                        rows = {**own.table("Port_Binding"), **balancers.table("Port_Binding")}
+                        before, known = known, ownerships(rows.values())
+                        if before is not None and known - before:
+                            group.create_task(self._announce(known - before))
+
+            for work in (self._follow_switch(own), follow(own), follow(balancers)):
+                group.create_task(work)
 
     def _where(self) -> dict[str, list[Condition]]:
-        ports = sorted(self._chassis.workloads())
-        conditions: list[Condition] = [("logical_port", "==", name) for name in ("", *ports)]
-        if ports:
-            conditions.append(("external_ids", "includes", {HAS_BALANCERS: "true"}))
-        return {"Port_Binding": conditions}
+        return {"Port_Binding": [("logical_port", "==", name) for name in ("", *sorted(self._chassis.workloads()))]}
 
     async def _follow_switch(self, bindings: Replica) -> None:
         while True:

@@ -32,7 +32,7 @@ def warn_of_broken_connections(
     """Record a warning for each kind of connection that the changed objects break."""
     for key in changed:
         before, after = old.get(key), new.get(key)
-        if after is None or key.kind == "Port":
+        if after is None or key.kind == "Port":  # a deletion forbids the connections through the object
             continue
         broken: Iterable[tuple[str, str]] = ()
         match after.spec:
@@ -46,7 +46,10 @@ def warn_of_broken_connections(
             case FloatingIP():
                 broken = _by_floating_ip(before, after, old)
             case LoadBalancer() as spec:
-                broken = _by_load_balancer(old.spec(LoadBalancer, key.name), spec, old, capabilities)
+                if before is not None and _is_relocated(before, after, old, new):
+                    broken = [("address", f"the connections through {key}")]
+                else:
+                    broken = _by_load_balancer(old.spec(LoadBalancer, key.name), spec, old, capabilities)
         for field, what in broken:
             found.warn(f"this change breaks {what}", FieldRef(key, (field,)), hint=HINT)
 
@@ -64,9 +67,17 @@ def _by_router(before: Declared, after: Declared, old: InventoryView, new: Inven
     if after.spec.gateways.mode == ACTIVE_ACTIVE and len(was) != len(becomes):
         moved = [one.key for one in old.floating_ips_of(before.name) if _edge(before, one) != _edge(after, one)]
         through = f", and those through {first_few(moved)}" if moved else ""
-        yield "gateways", f"most outbound connections through the router's SNAT{through}"
+        if any(_translated(before.spec)) or any(one.snat or one.snat6 or one.outgoing for one in before.spec.externals):
+            yield "gateways", f"most outbound connections through the router's SNAT{through}"
+        elif moved:
+            yield "gateways", f"the connections through {first_few(moved)}"
     elif senders := _with_other_source(before, after, old, new):
         yield "external", f"the outbound connections of {first_few(senders)}, which get another source address"
+    elif (prefixes := _translated(before.spec) & _translated(after.spec)) and was[0].address != becomes[0].address:
+        yield (
+            "external",
+            f"the outbound connections from {first_few(sorted(prefixes))}, which get another source address",
+        )
     yield from _by_routes(before.spec, after.spec, new)
 
 
@@ -116,8 +127,12 @@ def _sources(router: Declared, network: str, port: str, view: InventoryView) -> 
     return sources
 
 
+def _translated(router: Router) -> set[str]:
+    return {route.to for route in router.routes if route.snat}
+
+
 def _by_routes(before: Router, after: Router, view: InventoryView) -> Broken:
-    was, becomes = ({route.to for route in router.routes if route.snat} for router in (before, after))
+    was, becomes = _translated(before), _translated(after)
     kept = {route.to for route in before.routes} & {route.to for route in after.routes}
     if translated := sorted((was ^ becomes) & kept):
         yield "routes", f"the outbound connections from {first_few(translated)}, which get another source address"
@@ -128,8 +143,15 @@ def _by_routes(before: Router, after: Router, view: InventoryView) -> Broken:
     elsewhere = {to for to, via in changed if any(ip_address(via) in prefix for prefix in further)}
     if elsewhere:
         yield "routes", f"the connections to {first_few(sorted(elsewhere))}, which leave by another gateway port"
-    if rerouted := sorted({to for to, _ in changed} & kept - elsewhere):
+    lasting = {one.to: one.via for one in before.routes if one.to in kept}
+    covered = {to for to, via in changed for wider, hop in lasting.items() if hop != via and _is_part(to, wider)}
+    if rerouted := sorted(({to for to, _ in changed} & kept | covered) - elsewhere):
         yield "routes", f"the connections to {first_few(rerouted)} that change their next hop, if it tracks them"
+
+
+def _is_part(prefix: str, wider: str) -> bool:
+    part, whole = ip_network(prefix), ip_network(wider)
+    return part.prefixlen > whole.prefixlen and part.network_address in whole
 
 
 def _by_floating_ip(before: Declared | None, after: Declared, old: InventoryView) -> Broken:
@@ -142,6 +164,11 @@ def _by_floating_ip(before: Declared | None, after: Declared, old: InventoryView
             yield (
                 "port" if was.port != spec.port else "address",
                 f"the connections of Port/{was.port} through {after.key}",
+            )
+        elif was.distributed != spec.distributed:
+            yield (
+                "distributed",
+                f"the connections of Port/{was.port} through {after.key}, which gets another MAC address",
             )
         if was.port == spec.port:
             versions = {6} if is_same and spec.address6 and not was.address6 else set()
@@ -160,6 +187,21 @@ def _keeps_snat(spec: FloatingIP, versions: Iterable[int], old: InventoryView) -
         return False
     sources = _sources(router, port.network, spec.port, old)
     return all(sources.get((router.name, version)) != "" for version in versions)
+
+
+def _is_relocated(before: Declared, after: Declared, old: InventoryView, new: InventoryView) -> bool:
+    """Return whether a load balancer gets another address, protocol or router."""
+    was, becomes = before.spec, after.spec
+    assert isinstance(was, LoadBalancer)
+    assert isinstance(becomes, LoadBalancer)
+    if (was.network, was.protocol, before.assigned.address) != (
+        becomes.network,
+        becomes.protocol,
+        after.assigned.address,
+    ):
+        return True
+    routers = router_of_balancer(was, old), router_of_balancer(becomes, new)
+    return was.address6 not in (None, becomes.address6) or (all(routers) and routers[0] != routers[1])
 
 
 def _by_load_balancer(

@@ -140,6 +140,12 @@ def _router_dependents(key: Key, before: Declared | None, after: Declared | None
 def _port_dependents(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
     # The port security of a virtual IP's holders includes its address.
     yield from (*view.users(key), *holder_keys(before), *holder_keys(after), *balancers_of(key, view))
+    for port in (each.spec for each in (before, after) if each is not None and isinstance(each.spec, Port)):
+        network = view.spec(Network, port.network)
+        router = view.spec(Router, network.router) if network and network.router else None
+        is_shared = port.holders or any(user.kind == "Port" for user in view.users(key))
+        if network and network.router and router and router.routes and has_edge_routers(router) and is_shared:
+            yield Key("Router", network.router)  # it matches the ICMP errors of a next hop's holders
     if is_migrating(before) != is_migrating(after):  # the floating IPs of the virtual IPs that it may hold
         yield from (each for user in view.users(key) if user.kind == "Port" for each in view.users(user))
 
@@ -166,7 +172,7 @@ def _network_dependents(
         routers = {each.router for each in (old, new) if each is not None}
         routes = {route for name in routers if (router := view.spec(Router, name)) for route in router.routes}
         yield from next_hop_ports(routes, (key,), view)
-        if any(route.snat for route in routes):  # a routed prefix uses the outgoing address of its next hop's network
+        if routes:  # a routed prefix uses the outgoing address of its next hop's network, and its holders' addresses
             yield from (Key("Router", name) for name in routers if name)
         chosen = {name for router in routers if router for name, *_ in _outgoing(view.get(Key("Router", router)))}
         yield from (port for name in sorted(chosen) if (port := Key("Port", name)) in view.users(key))

@@ -78,10 +78,12 @@ def edge_rows(
     for family in _families(spec, external):
         yield from _route_rows(declared, family, gateway_ports, context.placement.unreachable_hops)
     if not is_pinned(declared):
-        yield from _spreading_rows(declared, spec, external)
+        yield from _spreading_rows(declared, spec, external, inventory)
 
 
-def _spreading_rows(declared: Declared, spec: Router, external: ExternalNetwork) -> Iterator[NbRow]:
+def _spreading_rows(
+    declared: Declared, spec: Router, external: ExternalNetwork, inventory: InventoryView
+) -> Iterator[NbRow]:
     """Yield the rows of an active-active router that fails over by BFD."""
     group = {"name": names.edge_port_group_name(declared.name)}
     yield _row(declared, "Port_Group", names.edge_port_group(declared.name), group)
@@ -90,7 +92,9 @@ def _spreading_rows(declared: Declared, spec: Router, external: ExternalNetwork)
         if family.outside and _has_snat(spec, is_ipv6=is_ipv6):
             yield from spreading_policies(declared, is_ipv6=is_ipv6)
             routes = (route for route in spec.routes if route.is_ipv6 == is_ipv6)
-            yield from next_hop_error_rows(declared, (one for one in routes if one.via not in family.hops_outside))
+            yield from next_hop_error_rows(
+                declared, (one for one in routes if one.via not in family.hops_outside), inventory
+            )
 
 
 def _transit_neighbors(declared: Declared, external: ExternalNetwork) -> NbRow:

@@ -29,6 +29,7 @@ from ovenbird.plan.objects.gateway_ports import (
 )
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import port_address6
+from ovenbird.plan.objects.port_settings import next_hop_ports
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
 
@@ -86,11 +87,15 @@ def _target_rows(
     if first.pinned:  # ECMP spreads its other connections, and is less stable than this
         yield _pin(declared, router.name, port, address, first)
         return
-    source = _ip(address) if protocol == "tcp" else f"{_ip(address)}.src == {address}"
-    match = f"{_outbound(router)} && {source} && {protocol}.src == {number}"
+    replies = f"{_ip(address)} && tcp.src == {number}"
+    if protocol != "tcp":  # fragments have no port
+        replies = f"{_ip(address)}.src == {address} && ({protocol}.src == {number} || ip.is_frag)"
+    match = f"{_outbound(router)} && {replies}"
     columns = _reroute(_LISTENER_PRIORITY, match, _edge_address(first, address))
     yield _policy(declared, router.name, f"{declared.key} {match}", columns)
-    yield from ambiguous_error_rows(declared, router, address)
+    outward = router.spec.external if isinstance(router.spec, Router) else None
+    if outward is not None and (outward.snat6 if ":" in address else outward.snat):
+        yield from ambiguous_error_rows(declared, router, address)
 
 
 def ambiguous_error_rows(declared: Declared, router: Declared, address: str) -> Iterator[NbRow]:
@@ -100,22 +105,28 @@ def ambiguous_error_rows(declared: Declared, router: Declared, address: str) -> 
     The one that knows the connection translates the error. An ACL drops the other copies.
     """
     is_ipv6 = ":" in address
-    outward = router.spec.external if isinstance(router.spec, Router) else None
-    if outward is None or not (outward.snat6 if is_ipv6 else outward.snat):
-        return
     errors = f"{_ip(address)}.src == {address} && {_ICMP_ERRORS[_ip(address)]}"
     columns = _reroute(_ERROR_PRIORITY, f"{_outbound(router)} && {errors}", ALL_EDGES6 if is_ipv6 else ALL_EDGES)
     yield _policy(declared, router.name, f"{declared.key} errors {address}", columns)
     yield _edge_acl(declared, router, address, "drop")
 
 
-def next_hop_error_rows(router: Declared, routes: Iterable[Route]) -> Iterator[NbRow]:
-    """Yield the rows for the ICMP errors of the workloads that are the next hops of these routes."""
-    for via, is_translated in sorted({(route.via, bool(route.snat)) for route in routes}):
+def next_hop_error_rows(router: Declared, routes: Iterable[Route], inventory: InventoryView) -> Iterator[NbRow]:
+    """Yield the rows for the ICMP errors of the workloads that are the next hops of these routes.
+
+    The holder of a virtual IP sends them from its own address.
+    """
+    networks = [network.key for network in inventory.networks_of(router.name)]
+    sources = set()
+    for route in routes:
+        ports = filter(None, map(inventory.get, next_hop_ports((route,), networks, inventory)))
+        addresses = {route.via, *(target_address(port, inventory, ipv6=route.is_ipv6) for port in ports)}
+        sources |= {(address, bool(route.snat)) for address in addresses if address}
+    for address, is_translated in sorted(sources):
         if is_translated:
-            yield from ambiguous_error_rows(router, router, via)
+            yield from ambiguous_error_rows(router, router, address)
         else:  # the errors about this prefix have no translation
-            yield _edge_acl(router, router, via, "allow")
+            yield _edge_acl(router, router, address, "allow")
 
 
 def _edge_acl(declared: Declared, router: Declared, address: str, action: str) -> NbRow:

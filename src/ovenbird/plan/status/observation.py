@@ -36,6 +36,8 @@ class LoadBalancerView:
     first_result_s: float | None = None
     """The longest time that its health check needs for a first result; None: it has no health check."""
     excluded: frozenset[Exclusion] = frozenset()
+    unserved_network: str = ""
+    """Its own network, if that is a VLAN in which this version of OVN cannot answer ARP for it."""
 
     def is_excluded(self, target: TargetView) -> bool:
         """Return whether a listener avoids a target because its host is, or was recently, unreachable."""

@@ -4,6 +4,7 @@
 |---|---|
 | load_balancer.no_target | a listener has no live target, and one of its targets is lost |
 | load_balancer.target_lost | a target is lost, and others remain |
+| load_balancer.in_vlan | its address is in a VLAN network, whose workloads cannot resolve it |
 | load_balancer.unknown | a running target has had no health check result for longer than the check needs |
 
 A target is lost when its host is down or unreachable, or the cluster fails to provide its port. A guest that is
@@ -160,6 +161,12 @@ def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
             effect = "" if each.view.is_checked else "; it has no health check, so it still sends connections there"
             message = f"{subject} lost {lost}{effect}"
             yield degraded("load_balancer.target_lost", subject, message, Remedy(hint)).explained_by(*hosts)
+        if network := each.view.unserved_network:
+            message = (
+                f"the workloads of Network/{network} cannot reach {subject} in their VLAN with this version of OVN"
+            )
+            step = "Give the load balancer an address in a network of the same router that has no `physnet`"
+            yield degraded("load_balancer.in_vlan", subject, message, Remedy(step))
         if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
             message = f"{subject} sends connections to targets of unknown health: {overdue}"
             yield unknown(
