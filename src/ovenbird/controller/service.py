@@ -167,7 +167,7 @@ class ControllerService:
         epoch = self.leadership.epoch
         if epoch is None:
             return read_active_report(self.store.state, time.time())
-        return report_of(epoch, self.reconciler.problems, self.gateways.state.ranking)
+        return report_of(epoch, self.reconciler.problems, self.gateways.state.assessment)
 
     def failed_checks(self) -> dict[str, dict[str, str]]:
         """Return the reasons why assigned gateways are unsuitable, by gateway port and gateway."""

@@ -179,3 +179,12 @@ def test_uplink_is_not_blocked_while_another_network_works():
     gateway.run(10, lambda probe: probe.path != V4, news=IpNews(working=(V4,)))
     assert gateway.result.is_blocked
     assert not gateway.prober.is_blocked
+
+
+def test_reply_to_a_router_that_has_left_does_not_make_it_the_source_again():
+    prober = IpProber("ext")
+    prober.set_subjects({V4: Subject(targets=("a",), sources=("r1", "r2"), can_probe=True)})
+    replies = {probe.number for probe in prober.due(0)}
+    prober.set_subjects({V4: Subject(targets=("a",), sources=("r2",), can_probe=True)})
+    prober.judge(replies, [], 0.5)
+    assert [probe.source for probe in prober.due(0.5)] == ["r2"]

@@ -337,7 +337,7 @@ def test_own_loss_rate_makes_a_longer_silence_necessary():
     link.prober.hear([Experience()])
     link.follow("+" + "++-+" * 20)
     link.until(State.BAD, nothing)
-    assert link.prober.hops["router"].missed == 10
+    assert link.prober.hops["router"].missed == 14
 
 
 def test_loss_of_full_size_probes_alone_is_reported_and_takes_nothing_down():

@@ -157,7 +157,7 @@ class ControlRoom:
             majority_age_s=0.0,
             registered=frozenset(hosts),
             confirms={name: name not in self.off for name in hosts},
-            awaited=frozenset(),
+            not_rejoined=frozenset(),
             active={port: self.active(port) for port in ports.rows},
             senders=lambda: dict.fromkeys(ports.rows, frozenset({"n1"})),
             bound=dict,

@@ -94,6 +94,10 @@ class Faults:
     report_delay_s: dict = field(default_factory=dict)
 
     @property
+    def is_filtered(self):
+        return bool(self.ip_out or self.ip_in)
+
+    @property
     def are_random(self):
         is_arp_random = self.arp_loss or self.arp_per_s < math.inf
         is_ip_random = any(0 < loss < 1 for loss in (*self.ip_out.values(), *self.ip_in.values()))
@@ -658,7 +662,7 @@ class Site:
             majority_age_s=self.faults.majority_age_s,
             registered=registered,
             confirms={host: self.confirms(host) for host in registered},
-            awaited=frozenset(self.faults.not_joined),
+            not_rejoined=frozenset(self.faults.not_joined),
             active=self.claims,
             senders=lambda: {name: frozenset(router.workloads) for name, router in self.routers.items()},
             bound=lambda: {f"{name} on {host}": host for name in self.routers for host in self.routers[name].workloads},

@@ -68,7 +68,7 @@ def test_router_fails_back_a_minute_after_the_loss_has_ended():
     room.facts |= {"g1": losing(5), "g2": losing(0)}
     room.run(100)
     assert room.active("r") == "g2"
-    assert room.state.ranking.reasons == {("g1", "ext"): "its tunnels to n1 lose 5 % of full-size packets"}
+    assert room.state.assessment.reasons == {("g1", "ext"): "its tunnels to n1 lose 5 % of full-size packets"}
     room.facts["g1"] = losing(0)
     assert room.seconds_until_on("r", "g1") == 60
 
@@ -159,7 +159,7 @@ def test_drained_gateway_stays_empty_while_the_other_one_still_forwards():
     room.facts |= {"g1": losing(0), "g2": losing(5)}
     room.run(60)
     assert room.promotions == [("r", "g2", Cause.DRAIN)]
-    assert room.state.ranking.reasons == {}
+    assert room.state.assessment.reasons == {}
 
 
 def test_heavy_loss_moves_a_router_to_a_drained_gateway_until_the_loss_has_ended():

@@ -13,7 +13,7 @@ from ovenbird.model.reports.sections import CpuPressureReport, Flap, TunnelsRepo
 from ovenbird.plan.gateways import bfd, snapshot
 from ovenbird.plan.gateways.decision import PairChanged
 from ovenbird.plan.gateways.failback import Cause, Fault
-from ovenbird.plan.gateways.health import is_connected, is_impaired
+from ovenbird.plan.gateways.health import has_failed_check, is_connected
 from ovenbird.plan.gateways.partition import PairFault
 from ovenbird.plan.gateways.readiness import Readiness
 from ovenbird.plan.objects.rows import Gateway
@@ -72,7 +72,7 @@ def test_no_router_fails_back_while_a_host_has_not_joined_a_restored_cluster():
     room.drained = {"g1"}
     room.run(1)
     room.drained = set()
-    room.snapshot = lambda complete=room.snapshot: replace(complete(), awaited=frozenset({"n1"}))
+    room.snapshot = lambda complete=room.snapshot: replace(complete(), not_rejoined=frozenset({"n1"}))
     room.run(70)
     assert room.active("r") == "g2"
 
@@ -135,7 +135,7 @@ def test_router_leaves_a_gateway_that_is_cut_off_from_its_workloads():
     assert (room.active("r"), room.state.recheck_s) == ("g1", 0.2)
     room.run(1)
     assert room.promotions == [("r", "g2", Cause.UNFIT)]
-    assert room.state.ranking.faults == {"r": {"g1": Fault.NO_TRAFFIC}}
+    assert room.state.assessment.faults == {"r": {"g1": Fault.NO_TRAFFIC}}
     assert room.state.recheck_s > 1
 
 
@@ -195,7 +195,7 @@ def test_physical_network_is_connected_with_a_carrier_and_any_next_hop(findings,
     ],
 )
 def test_gateway_that_has_only_lost_its_ovn_controller_still_forwards(findings, verdict):
-    assert is_impaired(GatewayHealthReport(physnets={"ext": findings})) is verdict
+    assert has_failed_check(GatewayHealthReport(physnets={"ext": findings})) is verdict
 
 
 SLOWED = "BFD detects a gateway failure after 300 ms instead of 150 ms: "

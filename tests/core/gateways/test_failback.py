@@ -53,13 +53,13 @@ def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_lon
     assert decide(away, LONG_AGO, good, 159.9).cause is None
     decision = decide(away, LONG_AGO, good, 160.0)
     assert (decision.order, decision.cause) == (NAMES, Cause.FAILBACK)
-    assert decide(away, LONG_AGO, replace(good, awaited=frozenset({"n1"})), 160.0).cause is None
+    assert decide(away, LONG_AGO, replace(good, not_rejoined=frozenset({"n1"})), 160.0).cause is None
     # At most one move per delay, however long the preferred gateway has been healthy.
     assert decide(away, replace(LONG_AGO, changed_s=110.0), good, 169.0).cause is None
 
 
 def test_claim_while_bfd_comes_up_is_no_failover_from_a_gateway_that_has_not_joined_a_restored_cluster():
-    restored = replace(ALL_HEALTHY, awaited=frozenset({"g1"}))
+    restored = replace(ALL_HEALTHY, not_rejoined=frozenset({"g1"}))
     assert decide(replace(R1, active="g2"), LONG_AGO, restored, 100.0).order == NAMES
 
 
@@ -117,10 +117,10 @@ def test_drained_gateway_goes_last_and_stays_a_member_during_the_move():
 
 
 def test_unhealthy_gateway_is_treated_as_drained_unless_there_is_no_replacement():
-    assert decide(R1, LONG_AGO, replace(ALL_HEALTHY, unhealthy=frozenset({"g1"})), 1.0).cause is Cause.UNFIT
+    assert decide(R1, LONG_AGO, replace(ALL_HEALTHY, avoided=frozenset({"g1"})), 1.0).cause is Cause.UNFIT
     nobody = Gateways(drained=frozenset({"g1"}))
     assert decide(R1, LONG_AGO, nobody, 1.0).order[0] == "g1"
-    everybody = replace(ALL_HEALTHY, unhealthy=frozenset(NAMES))
+    everybody = replace(ALL_HEALTHY, avoided=frozenset(NAMES))
     assert decide(R1, LONG_AGO, everybody, 1.0).order == NAMES
 
 
@@ -150,7 +150,7 @@ router_states = st.builds(
 known = st.builds(
     Gateways,
     drained=st.frozensets(st.sampled_from(NAMES)),
-    unhealthy=st.frozensets(st.sampled_from(NAMES)),
+    avoided=st.frozensets(st.sampled_from(NAMES)),
     healthy_since_s=st.dictionaries(st.sampled_from(NAMES), st.floats(0, 100)),
 )
 memories = st.none() | st.builds(FailbackState, changed_s=st.floats(0, 100), settled=st.booleans())
@@ -162,7 +162,7 @@ memories = st.none() | st.builds(FailbackState, changed_s=st.floats(0, 100), set
         name="r1", order=("g2",), eligible=frozenset(NAMES), preferred="g3", active="g1", failback=Failback.PREEMPT
     ),
     None,
-    Gateways(unhealthy=frozenset({"g2"}), healthy_since_s={"g1": 0.0, "g3": 0.0}),
+    Gateways(avoided=frozenset({"g2"}), healthy_since_s={"g1": 0.0, "g3": 0.0}),
     100.0,
 )
 def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gateways, now_s):
@@ -180,15 +180,17 @@ def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gate
 
 
 @given(router_states, memories, known, st.floats(100, 300))
-@example(replace(R1, active=None), None, Gateways(unhealthy=frozenset(NAMES), healthy_since_s={"g2": 0.0}), 100.0)
+@example(replace(R1, active=None), None, Gateways(avoided=frozenset(NAMES), healthy_since_s={"g2": 0.0}), 100.0)
 def test_only_a_healthy_or_active_gateway_is_put_first(router, memory, gateways, now_s):
     decision = decide(router, memory, gateways, now_s)
     if decision.order[0] != router.order[0]:
         first = decision.order[0]
-        if first in gateways.excluded:  # the last resort, for an unhealthy first gateway that cannot take the router
+        if (
+            first in gateways.drained_or_avoided
+        ):  # the last resort, for an unhealthy first gateway that cannot take the router
             leader = router.order[0]
-            assert leader in gateways.unhealthy and leader != router.active and leader not in gateways.healthy_since_s
-            assert gateways.excluded.issuperset(gateways.healthy_since_s)
+            assert leader in gateways.avoided and leader != router.active and leader not in gateways.healthy_since_s
+            assert gateways.drained_or_avoided.issuperset(gateways.healthy_since_s)
         assert first in gateways.healthy_since_s or first == router.active
 
 
@@ -357,11 +359,11 @@ def test_rebalance_uses_preferred_gateways_and_skips_pending_failbacks():
     ("router", "changes", "waits"),
     [
         (R1, {"drained": frozenset({"g1"})}, True),
-        (R1, {"unhealthy": frozenset({"g1"})}, True),
+        (R1, {"avoided": frozenset({"g1"})}, True),
         (replace(R1, preferred="g2"), {}, True),
         (replace(R1, requested="g2"), {}, True),
         (merge_group([replace(R1, name="r0", requested="g2"), R1]), {}, True),
-        (R1, {"unhealthy": frozenset({"g1"}), "impaired": frozenset({"g1"})}, False),
+        (R1, {"avoided": frozenset({"g1"}), "with_failed_checks": frozenset({"g1"})}, False),
         (replace(R1, active="g2"), {}, False),
     ],
     ids=["drain", "no-ovn-controller", "failback", "move", "shared-order", "dead-uplink", "failover"],

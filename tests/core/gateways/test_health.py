@@ -2,29 +2,30 @@
 
 from __future__ import annotations
 
+import math
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.facts import CheckResult, State
+from ovenbird.plan.gateways.avoidance import NOTHING, judge
 from ovenbird.plan.gateways.health import (
     OVN_CONTROLLER,
     UPLINK,
-    HealthPolicy,
-    HealthStatus,
     Measurements,
     Requirements,
     corroborated,
-    evaluate,
+    evidence,
     failed_checks,
-    is_waiting,
-    unhealthy_gateways,
 )
+from ovenbird.plan.gateways.hysteresis import HoldDown
 
 OK, BAD, UNKNOWN = CheckResult(State.OK), CheckResult(State.BAD, "evidence"), CheckResult(State.UNKNOWN)
 HOP = "next hop of public"
 ROUTE = "route via 172.16.0.50 in public"
 NEED = Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({HOP}))
-POLICY = HealthPolicy()
+HOLD_DOWN = HoldDown.of(GatewaySettings())
 
 
 def measured(name, *, fresh=True, physnet="ext", uplink=OK, hop=OK, controller=OK):
@@ -37,18 +38,18 @@ class Timeline:
     """A series of evaluations, each starting from the previous result."""
 
     def __init__(self):
-        self.statuses = {}
+        self.record = NOTHING
 
     def at(self, now_s, *gateways, need=NEED):
-        self.statuses = evaluate(gateways, (need,), self.statuses, now_s, POLICY)
-        return set(unhealthy_gateways(self.statuses).get(need, ()))
+        self.record = judge(self.record, evidence(gateways, need), now_s, HOLD_DOWN)
+        return set(self.record.avoided)
 
 
 def test_dead_uplink_counts_immediately_with_its_evidence():
     timeline = Timeline()
     assert timeline.at(0, measured("g1"), measured("g2")) == set()
     assert timeline.at(1, measured("g1", uplink=BAD), measured("g2")) == {"g1"}
-    assert timeline.statuses["g1", NEED].why == "uplink: evidence"
+    assert timeline.record.reasons["g1"].why == "uplink: evidence"
 
 
 def test_gateway_recovers_after_an_uninterrupted_hold_down():
@@ -73,14 +74,14 @@ def test_each_relapse_doubles_the_hold_down_up_to_a_limit():
     timeline, now_s, waits = Timeline(), 0.0, []
     for _ in range(12):
         timeline.at(now_s, measured("g1", uplink=BAD), measured("g2"))
-        waits.append(POLICY.hold_down.duration_s(timeline.statuses["g1", NEED].failures_s, now_s))
+        waits.append(HOLD_DOWN.duration_s(timeline.record.standings["g1"].failures_s, now_s))
         now_s += 1
         timeline.at(now_s, measured("g1"), measured("g2"))
         now_s += waits[-1]
         assert timeline.at(now_s, measured("g1"), measured("g2")) == set()
         now_s += 1
     assert waits[:4] == [10, 20, 40, 80]
-    assert max(waits) <= POLICY.hold_down.longest_s
+    assert max(waits) <= HOLD_DOWN.longest_s
 
 
 def test_flapping_uplink_causes_only_a_few_moves():
@@ -119,10 +120,10 @@ def test_next_hop_that_no_gateway_reaches_moves_nothing():
 def test_next_hop_that_returns_moves_nothing_although_gateways_notice_it_at_different_times():
     timeline = Timeline()
     timeline.at(0, measured("g1", hop=BAD), measured("g2", hop=BAD))
-    assert not is_waiting(timeline.statuses, 60, POLICY)
+    assert timeline.record.due_s == math.inf
     for now_s in (60, 61.05):
         assert timeline.at(now_s, measured("g1", hop=BAD), measured("g2")) == set()
-        assert is_waiting(timeline.statuses, now_s, POLICY)
+        assert timeline.record.due_s == 61.5
     assert timeline.at(61.5, measured("g1", hop=BAD), measured("g2")) == {"g1"}, "it did not return for g1"
 
 
@@ -168,10 +169,10 @@ def test_recovered_gateway_skips_the_hold_down_when_the_last_healthy_one_fails()
 def test_next_hop_failure_on_one_gateway_counts_after_a_short_delay():
     timeline = Timeline()
     assert timeline.at(0, measured("g1", hop=BAD), measured("g2")) == set()
-    assert is_waiting(timeline.statuses, 0, POLICY)
+    assert timeline.record.due_s == 0.2
     assert timeline.at(0.1, measured("g1", hop=BAD), measured("g2")) == set()
     assert timeline.at(0.2, measured("g1", hop=BAD), measured("g2")) == {"g1"}
-    assert not is_waiting(timeline.statuses, 0.5, POLICY)
+    assert timeline.record.due_s == math.inf
 
 
 # Requirements, and the comparison of gateways.
@@ -280,22 +281,20 @@ def seen(observation):
 @settings(deadline=None)
 @given(observations)
 def test_at_least_one_gateway_stays_healthy(timeline):
-    statuses, now_s = {}, 0.0
+    history, now_s = Timeline(), 0.0
     for wait_s, *observation in timeline:
         now_s += wait_s
-        statuses = evaluate(seen(observation), (NEED,), statuses, now_s)
-        out = unhealthy_gateways(statuses).get(NEED, frozenset())
-        assert len(out) < len(NAMES)
+        assert len(history.at(now_s, *seen(observation))) < len(NAMES)
 
 
 @settings(deadline=None)
 @given(observations, st.lists(st.tuples(st.floats(0, 1000), st.booleans()), min_size=1, max_size=5))
 def test_unknown_state_changes_nothing_after_any_history(timeline, later_steps):
-    statuses, now_s = {}, 0.0
+    history, now_s = Timeline(), 0.0
     for wait_s, *observation in timeline:
         now_s += wait_s
-        statuses = evaluate(seen(observation), (NEED,), statuses, now_s)
-    before = unhealthy_gateways(statuses)
+        history.at(now_s, *seen(observation))
+    before = history.record.avoided
     for wait_s, fresh in later_steps:
         now_s += wait_s
         nothing = [
@@ -303,20 +302,19 @@ def test_unknown_state_changes_nothing_after_any_history(timeline, later_steps):
             else measured(name, fresh=False, uplink=BAD)
             for name in NAMES
         ]  # fmt: skip
-        statuses = evaluate(nothing, (NEED,), statuses, now_s)
-        assert unhealthy_gateways(statuses) == before
+        assert history.at(now_s, *nothing) == before
 
 
 @settings(deadline=None)
 @given(observations)
 def test_only_a_gateway_with_a_failed_check_becomes_unhealthy(timeline):
-    statuses, now_s = {}, 0.0
+    history, now_s = Timeline(), 0.0
     for wait_s, *observation in timeline:
         now_s += wait_s
-        before, statuses = statuses, evaluate(seen(observation), (NEED,), statuses, now_s)
+        before = history.record.avoided
+        newly_avoided = history.at(now_s, *seen(observation)) - before
         for name, (fresh, up, hop) in zip(NAMES, observation, strict=True):
-            was, now = (known.get((name, NEED), HealthStatus()) for known in (before, statuses))
-            if was.is_healthy and not now.is_healthy:
+            if name in newly_avoided:
                 assert fresh
                 assert BAD in (up, hop)
 

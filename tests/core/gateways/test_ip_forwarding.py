@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 from tests.core.gateways.control_room import NEXT_HOP
+from tests.core.gateways.histories import impaired_s, seeded
 from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
-from tests.core.gateways.test_simulation import impaired_s, seeded
 
 from ovenbird.plan.gateway_host.ip_probing import IpProber
 from ovenbird.plan.gateways.failback import Cause
@@ -130,7 +130,7 @@ def test_blocked_address_moves_no_other_router_and_blames_no_gateway(seed, block
     before = dict(site.claims)
     for _ in range(40):
         site.run(1, Faults(blocked_routers=(blocked,), is_idle=is_idle))
-        assert site.state.ranking.reasons == {}
+        assert site.state.assessment.reasons == {}
     assert {promotion.port for _, promotion in site.promotions} <= {blocked}
     assert site.claims == before
     assert 0 < impaired_s(site.run(10, Faults(blocked_routers=(blocked,), dead_hops=(("g2", NEXT_HOP),)))) < 2
@@ -154,7 +154,7 @@ def test_blocked_address_does_not_keep_a_repaired_gateway_avoided(seed, blocked)
     site = started(seed, SPREAD)
     site.run(15, FILTERED)
     site.run(240, Faults(blocked_routers=(blocked,)))
-    assert site.state.ranking.reasons == {}
+    assert site.state.assessment.reasons == {}
 
 
 @seeded
@@ -170,7 +170,7 @@ def test_gateway_is_no_longer_avoided_when_the_probes_are_turned_off(seed, monke
     set_subjects = IpProber.set_subjects
     monkeypatch.setattr(IpProber, "set_subjects", lambda prober, _subjects: set_subjects(prober, {}))
     site.run(3, Faults())
-    assert site.state.ranking.reasons == {}
+    assert site.state.assessment.reasons == {}
 
 
 @seeded
@@ -181,7 +181,7 @@ def test_new_controller_blames_no_gateway_for_a_shared_outage_that_is_over(seed,
     site.run(15, Faults())
     site.change_controller()
     site.run(3)
-    assert (site.state.ranking.reasons, gateways_in_use(site)) == ({}, {"g1"})
+    assert (site.state.assessment.reasons, gateways_in_use(site)) == ({}, {"g1"})
 
 
 @pytest.mark.long
@@ -202,7 +202,7 @@ def test_shared_silence_is_no_relapse_of_a_gateway_that_has_just_returned(seed):
     site.run(75, Faults())
     site.promotions.clear()
     site.run(10, Faults(icmp_per_s=0, is_idle=True))
-    assert (site.state.ranking.reasons, Cause.UNFIT in causes(site)) == ({}, False)
+    assert (site.state.assessment.reasons, Cause.UNFIT in causes(site)) == ({}, False)
 
 
 @pytest.mark.long

@@ -3,8 +3,8 @@
 from itertools import permutations
 
 import pytest
+from tests.core.gateways.histories import seeded
 from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
-from tests.core.gateways.test_simulation import seeded
 
 from ovenbird.plan.gateways.failback import Cause
 
@@ -17,7 +17,7 @@ def assert_unmoved(site, steps):
     for seconds, faults in steps:
         for _ in range(round(10 * seconds)):
             site.run(0.1, faults)
-            assert site.state.ranking.reasons == {}
+            assert site.state.assessment.reasons == {}
     assert (site.promotions, site.claims) == ([], before)
 
 

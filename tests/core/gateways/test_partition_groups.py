@@ -12,12 +12,12 @@ from tests.core.samples import CONTEXT, PUBLIC, R1, SAMPLE
 from ovenbird.controller.gateways.partition import watched_networks, watched_pairs_in_nb
 from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.model.errors import Refused
+from ovenbird.plan.gateways.assessment import Assessment
 from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide
 from ovenbird.plan.gateways.members import choose_members, conditions_of
 from ovenbird.plan.gateways.moves import single_move
 from ovenbird.plan.gateways.partition import PairFault, Partition
 from ovenbird.plan.gateways.ports import actual_senders, read_ports
-from ovenbird.plan.gateways.ranking import Ranking
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
@@ -33,7 +33,7 @@ DEAD = {frozenset(("g1", "g2")): Partition(why=PairFault.UNPAIRED, lost="g1")}
 def placed(partitions, active_gateways, placement=PLACED, senders=None, **gateways):
     room = ControlRoom(declared_router("a", **gateways), declared_router("b", **gateways))
     snapshot = replace(room.snapshot(), active=active_gateways, senders=lambda: senders or {})
-    return choose_members(placement, conditions_of(snapshot, Gateways(), Ranking(), partitions), ()).placement
+    return choose_members(placement, conditions_of(snapshot, Gateways(), Assessment(), partitions), ()).placement
 
 
 def members(placement):
@@ -141,7 +141,7 @@ def test_no_reordering_while_a_third_host_sees_the_first_gateway():
 
 def test_move_to_a_partitioned_gateway_is_refused():
     router = RouterState(
-        name="r", order=("g1",), eligible=frozenset({"g1"}), barred=frozenset({"g2"}), preferred="g1", active="g1"
+        name="r", order=("g1",), eligible=frozenset({"g1"}), partitioned=frozenset({"g2"}), preferred="g1", active="g1"
     )
     with pytest.raises(Refused) as refused:
         single_move("r", "g2", ("g1", "g2"), [router], Gateways(healthy_since_s={"g1": 0.0, "g2": 0.0}), force=False)

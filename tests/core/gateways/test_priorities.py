@@ -48,7 +48,7 @@ def test_restored_router_stays_on_the_gateway_that_still_serves_it():
     assert orders(schedule([NEED], GATEWAYS, Placement(), active_gateways={"r": "c"})) == {"r": "cab"}
 
 
-@pytest.mark.parametrize("avoided", [{"excluded": frozenset("a")}, {"unhealthy": {"r": frozenset("a")}}])
+@pytest.mark.parametrize("avoided", [{"excluded": frozenset("a")}, {"avoided": {"r": frozenset("a")}}])
 def test_gateway_that_is_out_of_service_is_chosen_last_and_does_not_count_as_a_standby(avoided):
     assert orders(schedule([NEED], GATEWAYS, Placement(), **avoided)) == {"r": "bca"}
     before = Placement(routers={"r": (("b", 100), ("a", 90))})

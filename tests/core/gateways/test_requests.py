@@ -59,7 +59,7 @@ NO_HEALTHY = "router(s) have no other gateway that is known to be healthy"
         (
             NAMES,
             [],
-            replace(HEALTHY, drained=frozenset({"g3"}), unhealthy=frozenset({"g2"})),
+            replace(HEALTHY, drained=frozenset({"g3"}), avoided=frozenset({"g2"})),
             "no other gateway is in service",
             "drained or unhealthy: g2, g3",
             SEE_LIST,
@@ -98,7 +98,7 @@ def test_undrain_predicts_each_failback_with_its_delay():
     ("router", "gateways", "to", "expected"),
     [
         (
-            replace(ROUTER, barred=frozenset({"g3"})),
+            replace(ROUTER, partitioned=frozenset({"g3"})),
             HEALTHY,
             "g3",
             (
@@ -137,7 +137,7 @@ def test_undrain_predicts_each_failback_with_its_delay():
             ("excluded", "g2 is drained", "", "run `ovenbird gateway undrain g2` first"),
         ),
         (
-            replace(ROUTER, unhealthy=frozenset({"g2"})),
+            replace(ROUTER, avoided=frozenset({"g2"})),
             HEALTHY,
             "g2",
             (
@@ -208,7 +208,7 @@ FAILED_OVER = replace(ROUTER, preferred="g2")
         pytest.param(replace(FAILED_OVER, failback=Failback.MANUAL), HEALTHY, ["r2"], id="it will not"),
         pytest.param(replace(ROUTER, requested="g2", failback=Failback.MANUAL), HEALTHY, [], id="it was asked to move"),
         pytest.param(replace(ROUTER, preferred="g3"), HEALTHY, ["r2"], id="it prefers one that is not eligible"),
-        pytest.param(replace(FAILED_OVER, unhealthy=frozenset({"g2"})), HEALTHY, ["r1"], id="or one that is unhealthy"),
+        pytest.param(replace(FAILED_OVER, avoided=frozenset({"g2"})), HEALTHY, ["r1"], id="or one that is unhealthy"),
         pytest.param(ROUTER, replace(HEALTHY, weights={"g1": 2}), [], id="the gateway has twice the weight"),
         pytest.param(ROUTER, Gateways(healthy_since_s={"g1": 0}), [], id="the other is not known to be healthy"),
     ],

@@ -39,7 +39,7 @@ def test_session_counts_as_down_only_after_it_could_have_come_up(history, is_up)
 @pytest.mark.parametrize(("senders", "kept"), [({"g1"}, "g1"), ({"g1", "n1"}, "g2")])
 def test_partition_leaves_a_router_with_its_only_workloads_even_on_an_unhealthy_gateway(senders, kept):
     cut = {frozenset({"g1", "g2"}): Partition(why=PairFault.PARTITION)}
-    assert allowed_members(("g2", "g1"), ("g2", "g1"), "g2", cut, unhealthy={"g1"}, senders=senders) == (kept,)
+    assert allowed_members(("g2", "g1"), ("g2", "g1"), "g2", cut, avoided={"g1"}, senders=senders) == (kept,)
 
 
 @pytest.mark.parametrize(("is_late", "after_s", "is_up"), [(False, 0.5, False), (True, 1.9, None), (True, 2.1, False)])

@@ -53,7 +53,7 @@ def test_drained_gateway_is_replaced_by_the_one_that_causes_the_fewest_moves(rou
     ],
 )
 def test_last_resort_is_the_gateway_with_the_mildest_fault_and_then_one_that_is_not_drained(faults, first):
-    router = replace(R1, unhealthy=frozenset({"g1", "g3"}), faults={"g1": Fault.CUT_OFF, **faults})
+    router = replace(R1, avoided=frozenset({"g1", "g3"}), faults={"g1": Fault.CUT_OFF, **faults})
     assert decide(router, LONG_AGO, replace(ALL_HEALTHY, drained=frozenset({"g2"})), 100).order[0] == first
 
 

@@ -124,7 +124,7 @@ async def test_conversion_moves_all_records_and_a_downgrade_moves_them_back(tmp_
         await write_as_older_version(store, stored | {"probed": "1"})
         assert propose_moves(store.state).txn is None
         await store.client.call("convert", ["Ovenbird", packaged_schema(Database.OVENBIRD)], timeout_s=30)
-        await store.wait_for(lambda: store.synced and store.keeps_requests, timeout_s=30)
+        await store.wait_for(lambda: store.synced and store._replica.has("Request"), timeout_s=30)
         await move(store)
         assert (without_own(store.state.marks), without_own(store.state.marks_in_map)) == (stored, FLAGS)
         assert "c1" not in store.state.marks_in_map

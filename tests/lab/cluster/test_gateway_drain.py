@@ -26,7 +26,7 @@ from ovenbird.host.gateways.health import HEALTH_CHANGED
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.gateway_host.planned_move import SUPPRESS_S
-from ovenbird.plan.gateways.health import OVN_CONTROLLER, HealthPolicy
+from ovenbird.plan.gateways.health import LOCAL_REPAIR_S, OVN_CONTROLLER
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird_lab.lab.faults import Kill, PowerOff
 from ovenbird_lab.lab.node import Node, start_agent
@@ -233,7 +233,7 @@ def test_gateway_that_starts_ovn_controller_late_has_not_failed(site: Site) -> N
         lines = (line for line in complete_lines(node.logs()["agent"])[known:] if HEALTH_CHANGED in line)
         if not checked_s and any(OVN_CONTROLLER in line for line in lines):
             checked_s.append(time.monotonic())
-        return any(time.monotonic() - at_s > 3 * HealthPolicy().grace_s[OVN_CONTROLLER] for at_s in checked_s)
+        return any(time.monotonic() - at_s > 3 * LOCAL_REPAIR_S for at_s in checked_s)
 
     site.lab.power_off(node.name)
     before, known, checked_s = failures(), len(complete_lines(node.logs()["agent"])), []

@@ -20,7 +20,7 @@ def gateways_json(view: GatewayOverview, running: WorkloadInventory) -> Gateways
             {
                 "name": name,
                 "drained": name in view.gateways.drained,
-                "unfit": any(name in router.unhealthy for router in view.routers),
+                "unfit": any(name in router.avoided for router in view.routers),
                 "good": view.is_healthy(name),
                 "why": view.why(name),
                 "carries": sorted(router.name for router in view.routers if router.active == name),

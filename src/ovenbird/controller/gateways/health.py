@@ -10,7 +10,7 @@ from ovenbird.controller.store.records import NodeRecord
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Cluster
 from ovenbird.plan.gateways import health
-from ovenbird.plan.gateways.health import HealthStatus, Measurements, Requirements
+from ovenbird.plan.gateways.health import Measurements, Requirements
 from ovenbird.plan.gateways.snapshot import measurements
 
 
@@ -23,18 +23,8 @@ class GatewayHealth:
 
     def failed_check(self, port: str, gateway: str) -> tuple[str, int] | None:
         """Return the check that made a gateway unhealthy and for how many ms it has failed; None if it is healthy."""
-        ranking = self._view.state.ranking
-        need = self._view.ports.requirements.get(port)
-        status = ranking.checks.get((gateway, need)) if need is not None else None
-        if status is not None and status.cause in status.failing_since_s:
-            return status.cause, _elapsed_ms(status.failing_since_s[status.cause])
-        if need is not None and (since_s := ranking.ip_paths.blocked_since_s(gateway, need.next_hops)) is not None:
-            return health.IP_PROBES, _elapsed_ms(since_s)
-        cuts = ranking.losses.cuts
-        cut_since_s = [cuts.suspects[link][0] for link in cuts.confirmed if link[0] == gateway]
-        if cut_since_s and gateway in ranking.losses.avoided(port):
-            return health.TUNNELS, _elapsed_ms(max(cut_since_s))
-        return None
+        failure = self._view.state.assessment.failure(port, gateway)
+        return failure and (failure[0], round(1000 * (time.monotonic() - failure[1])))
 
     def failed_checks(self, unhealthy: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, str]]:
         """Return the failed checks or the hold-down reason by gateway port and gateway, omitting healthy gateways.
@@ -49,15 +39,12 @@ class GatewayHealth:
                 if why := self._reason(gateway, need, unhealthy.get(gateway.name, {})):
                     reasons[gateway.name] = why
 
-        ranking = self._view.state.ranking
-        by_port = {port: ranking.losses.avoided(port) | by_need[need] for port, need in requirements.items()}
-        for port, verdict in ranking.ip_paths.by_port(self._view.ports):
-            by_port[port].setdefault(verdict.gateway, verdict.why)
+        by_port = {port: dict(by_need[need]) for port, need in requirements.items()}
+        for port, record in self._view.state.assessment.records.items():
+            by_port.get(port, {}).update((gateway, finding.why) for gateway, finding in record.reasons.items())
         return {port: reasons for port, reasons in by_port.items() if reasons}
 
     def _reason(self, gateway: Measurements, need: Requirements, reported: Mapping[str, str]) -> str:
-        if why := self._view.state.ranking.checks.get((gateway.name, need), HealthStatus()).why:
-            return why
         for physnet in sorted(need.physnets):
             if why := reported.get(physnet, ""):
                 return why
@@ -67,7 +54,3 @@ class GatewayHealth:
 def gateway_measurements(cluster: Cluster, nodes: Mapping[str, NodeRecord], now_s: float) -> tuple[Measurements, ...]:
     """Return the measurements of each gateway. `now_s` is Unix time."""
     return measurements(cluster, {name: report_of(node, now_s, None) for name, node in nodes.items()})
-
-
-def _elapsed_ms(since_s: float) -> int:
-    return round(1000 * (time.monotonic() - since_s))

@@ -20,13 +20,13 @@ from ovenbird.model.cluster import ChassisNames
 from ovenbird.model.objects.kinds import Key, Router
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways import decision, waiting_moves
+from ovenbird.plan.gateways.assessment import Assessment
 from ovenbird.plan.gateways.dead_next_hops import installed
 from ovenbird.plan.gateways.decision import Event, HealthChanged, PairChanged, RouteChanged
 from ovenbird.plan.gateways.failback import PENDING_S, Cause
 from ovenbird.plan.gateways.foreign_lists import PRIORITY_KEY, Edit
 from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
 from ovenbird.plan.gateways.orders import Orders, Promotion
-from ovenbird.plan.gateways.ranking import Ranking
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.dirty import dirty_by_placement
 from ovenbird.plan.northbound.view import NbIndex
@@ -74,19 +74,19 @@ class GatewayScheduler:
         chassis_names = self._store.cluster.chassis_names
         in_nb = placement_in_nb(inventory, index, chassis_names)
         watched = watched_pairs_in_nb(inventory, index, chassis_names)
-        self._view.state = decision.take_over(self._view.state, in_nb, watched, time.monotonic())
+        self._view.state = decision.take_over(self._with_latest_readiness(), in_nb, watched, time.monotonic())
         self._promotions.clear()
         self.troubles = {}
 
     def step_down(self) -> None:
         """Forget the gateways' health, which nothing keeps up to date any longer."""
-        self._view.state = replace(self._view.state, ranking=Ranking())
+        self._view.state = replace(self._view.state, assessment=Assessment())
 
     def decide(self) -> frozenset[Key]:
         """Decide again, and return the objects whose rows or problems have changed."""
         now_s = time.monotonic()
         before = self.orders.placement
-        self._view.state, decided = decision.decide(self._view.state, self._view.snapshot(), now_s)
+        self._view.state, decided = decision.decide(self._with_latest_readiness(), self._view.snapshot(), now_s)
         if decided.needs_confirmation:
             self._request_confirmation()
         for event in decided.events:
@@ -130,6 +130,9 @@ class GatewayScheduler:
         """Record that these edits were committed."""
         orders = waiting_moves.after_write(self.orders, edits, time.monotonic())
         self._view.state = replace(self._view.state, orders=orders)
+
+    def _with_latest_readiness(self) -> decision.State:
+        return replace(self._view.state, readiness=self._view.latest_readiness)
 
     def _emit(self, event: Event) -> None:
         emit = self._events.emit

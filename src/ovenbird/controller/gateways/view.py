@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import replace
 
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.ovn.sb_watch import SbWatch
@@ -29,7 +28,7 @@ from ovenbird.plan.gateways.decision import State
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.members import conditions_of, declared_state, foreign_state
 from ovenbird.plan.gateways.ports import Ports, actual_senders, read_ports
-from ovenbird.plan.gateways.readiness import Readiness
+from ovenbird.plan.gateways.readiness import Readiness, ReadinessState
 from ovenbird.plan.gateways.snapshot import (
     Report,
     Request,
@@ -61,7 +60,8 @@ class GatewayView:
         """`node` is this host. `bound` returns the host of each bound port, or None while SB cannot be read."""
         self.foreign = foreign
         self.state = State()
-        """The state of the placement decision. On a standby, only `observe` advances a part of it."""
+        """The state of the placement decision. Only the active controller's `GatewayScheduler` writes it."""
+        self._observed = ReadinessState()
         self._node = node
         self._store = store
         self._sb = sb
@@ -119,7 +119,7 @@ class GatewayView:
             majority_age_s=self._majority_age_s(),
             registered=frozenset(chassis.keys() & progress.keys()) if self._sb.synced else None,
             confirms=confirms,
-            awaited=frozenset(restored - progress.keys()),
+            not_rejoined=frozenset(restored - progress.keys()),
             active=self.active_gateways(),
             senders=self._senders_by_port,
             bound=self._bound,
@@ -131,9 +131,13 @@ class GatewayView:
         The time for which a gateway has been healthy is counted from these calls, and from the placement decisions.
         """
         now_s = time.monotonic()
-        ready, gateways = readiness.observe(self.state.readiness, self.snapshot(), now_s)
-        self.state = replace(self.state, readiness=ready)
+        self._observed, gateways = readiness.observe(self.latest_readiness, self.snapshot(), now_s)
         return gateways, now_s
+
+    @property
+    def latest_readiness(self) -> ReadinessState:
+        """The result of the last observation or decision."""
+        return max(self._observed, self.state.readiness, key=lambda state: state.at_s)
 
     def stalled_senders(self) -> dict[str, frozenset[str]]:
         """Return, by gateway port, the senders that report an ovn-controller that is silent, down or without SB."""
@@ -194,7 +198,7 @@ class GatewayView:
 
     def readiness(self, name: str) -> Readiness:
         """Return a gateway's readiness at the last observation."""
-        return self.state.readiness.statuses.get(name, Readiness(healthy=None, why="not evaluated yet"))
+        return self.latest_readiness.statuses.get(name, Readiness(healthy=None, why="not evaluated yet"))
 
     def cpu_pressure(self) -> dict[str, CpuPressureReport]:
         """Return the CPU pressure of each host that has a recent heartbeat."""
@@ -266,7 +270,7 @@ class GatewayView:
     def routers(self, placement: Placement, gateways: Gateways) -> list[RouterState]:
         """Return the state of every gateway port that has a gateway in `placement`, and of the managed foreign ones."""
         partitions = partition.parse_partitions(placement.partitioned)
-        conditions = conditions_of(self.snapshot(), gateways, self.state.ranking, partitions)
+        conditions = conditions_of(self.snapshot(), gateways, self.state.assessment, partitions)
         declared = (port for name, port in self.ports.declared.items() if name in placement.routers)
         routers = [declared_state(port, placement, conditions) for port in declared]
         routers += [foreign_state(port, port.gateways.order, conditions) for port in self.foreign.managed().values()]

@@ -209,7 +209,7 @@ class StateEvents:
                 yield ("host.lost", host.name), "no heartbeat from its agent"  # it is not known to be back
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
-        for (gateway, physnet), why in self._gateways.state.ranking.reasons.items():
+        for (gateway, physnet), why in self._gateways.state.assessment.reasons.items():
             yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), why
         for pair, partition in self._gateways.state.pairs.partitions.items():
             why = f"{partition.lost} is down" if partition.lost else "both are up but cannot reach each other"

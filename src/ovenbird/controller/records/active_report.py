@@ -9,14 +9,14 @@ from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import ActiveControllerReport, UnrealisedReport
 from ovenbird.model.reports.heartbeat import is_silent
-from ovenbird.plan.gateways.ranking import Ranking
+from ovenbird.plan.gateways.assessment import Assessment
 
 MAX_PROBLEMS = 20
 """Limits the size of the host report, which is written with every heartbeat."""
 
 
 def report_of(
-    epoch: int, problems: Mapping[Key, tuple[ObjectProblem, ...]], ranking: Ranking
+    epoch: int, problems: Mapping[Key, tuple[ObjectProblem, ...]], assessment: Assessment
 ) -> ActiveControllerReport:
     """Build the active controller's report."""
     found = [
@@ -25,11 +25,10 @@ def report_of(
         for problem in object_problems
     ]
     by_gateway: dict[str, dict[str, str]] = {}
-    for (gateway, physnet), why in ranking.reasons.items():
+    for (gateway, physnet), why in assessment.reasons.items():
         by_gateway.setdefault(gateway, {})[physnet] = why
-    lossy = {gateway for port in ranking.losses.ports for gateway in ranking.losses.avoided(port)}
     return ActiveControllerReport(
-        epoch=epoch, problems=tuple(found[:MAX_PROBLEMS]), unfit=by_gateway, lossy=tuple(sorted(lossy))
+        epoch=epoch, problems=tuple(found[:MAX_PROBLEMS]), unfit=by_gateway, lossy=tuple(sorted(assessment.lossy))
     )
 
 

@@ -167,11 +167,6 @@ class Store:
         return self._replica.has(history.TABLE)
 
     @property
-    def keeps_requests(self) -> bool:
-        """Whether the schema has the Request table. Older schemas do not."""
-        return self._replica.has("Request")
-
-    @property
     def has_rbac(self) -> bool:
         """Whether the schema has the RBAC tables. Older schemas do not."""
         return self._replica.has("RBAC_Role")

@@ -28,6 +28,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateways.announcer import Announcer
 from ovenbird.ovsdb import OvsdbError, Row
+from ovenbird.plan.gateway_host.claims import Claims, served_without_claim
 from ovenbird.plan.repairs import policy
 from ovenbird.plan.repairs.activity import Activity
 from ovenbird.process.daemons.hang_detector import liveness_of
@@ -56,12 +57,16 @@ class Recompute:
         self._rows = rows
         self._announcer = announcer
         self._has_left = asyncio.Event()
+        self._claims: Claims | None = None
+        self._served: tuple[object, frozenset[str]] = None, frozenset()
+        """The served addresses, and their gateway ports."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_groups())
             group.create_task(self._after_leaving_group())
+            group.create_task(self._watch_claims())
             group.create_task(self._watch_unclaimed())
             group.create_task(self._claim_at_once())
 
@@ -108,19 +113,24 @@ class Recompute:
                     _log.info(UNCLAIMED, extra={"ports": len(since_s), "first": min(since_s)})
             await asyncio.sleep(POLL_S)
 
-    def _served_without_claim(self) -> set[str]:
+    async def _watch_claims(self) -> None:
+        async for _ in self._rows.changes("Port_Binding", *TABLES, with_claims=True):
+            self._claims = None  # they are read at the next poll, because ovn-controller needs the CPU now
+
+    def _served_without_claim(self) -> frozenset[str]:
         forwarding = self._chassis.forwarding
-        served = set(map(self._announcer.gateway_port, forwarding.seen.served))
-        if not served:
-            return served
-        ports = served & self._rows.unclaimed()
-        # The old gateway of a planned move keeps its flows on purpose.
-        if not forwarding.decision.pause and (taken := served & self._rows.claimed_by_others(self._name)):
-            sessions, orders = forwarding.seen.sessions or {}, self._rows.managed_orders()
-            ports.update(
-                port for port in taken if orders.get(port) and sessions.get(self._chassis.host_of(orders[port][0]))
-            )
-        return ports
+        if not (forwarding.seen.served and self._rows.is_current):
+            self._claims = None
+            return frozenset()
+        if self._claims is None:
+            taken = self._rows.claimed_by_others(self._name)
+            orders = self._rows.managed_orders().items() if taken else ()
+            first = {port: self._chassis.host_of(order[0]) for port, order in orders if order and port in taken}
+            self._claims = Claims(unclaimed=self._rows.unclaimed(), taken=first)
+        if self._served[0] is not forwarding.seen.served:
+            self._served = forwarding.seen.served, frozenset(map(self._announcer.gateway_port, forwarding.seen.served))
+        sessions, is_paused = forwarding.seen.sessions or {}, bool(forwarding.decision.pause)
+        return served_without_claim(self._served[1], self._claims, sessions, is_paused=is_paused)
 
 
 def groups_of(chassis: str, tables: Mapping[str, Mapping[str, Row]]) -> frozenset[str]:

@@ -18,16 +18,15 @@ from ovenbird.host.host_network.reachability import Responders, find_responders,
 from ovenbird.host.host_network.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.host.switch.daemons import vswitchd
 from ovenbird.host.switch.link import NFT_TABLE, give_to_userspace, has_checksum_offload
+from ovenbird.host.switch.megaflows import purge_stale_megaflows
 from ovenbird.model.cluster import UNDERLAY_BRIDGE, tunnel_bridge
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.chassis import links as plan
 from ovenbird.plan.chassis.links import Config, Item, KernelState, config_of
 from ovenbird.plan.chassis.switch import MARK, Datapath
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.daemons import daemon
 from ovenbird.process.system.abandoned_moves import AbandonedMove, read_abandoned_move
 from ovenbird.process.system.links import SYSCTL, read_state, read_sysctls
 
@@ -186,11 +185,9 @@ class AddressMove:
         """Delete the flows that were cached while the interface was a port and had an address.
 
         Tunnel packets then enter the bridge at that port, so it learns the host's MAC address there and drops frames
-        for it. In Open vSwitch 3.1.0, a flow that overlaps another can keep that `drop` for as long as packets match it
-        (upstream fix: 21410ff800cc).
+        for it.
         """
-        with suppress(OvsdbError, OSError):  # a restarted ovs-vswitchd has no flows
-            await daemon.appctl(vswitchd(self._layout, Datapath.NETDEV), "revalidator/purge")
+        await purge_stale_megaflows(vswitchd(self._layout, Datapath.NETDEV), Datapath.NETDEV)
 
     async def revert(self) -> None:
         """Move the bridge's current configuration back to the interface."""

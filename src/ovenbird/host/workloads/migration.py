@@ -15,7 +15,8 @@ from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.conntrack.table import BATCH, COMMAND_S, UNAVAILABLE, Conntrack
+from ovenbird.host.conntrack.table import BATCH, UNAVAILABLE, Conntrack
+from ovenbird.host.switch.megaflows import purge_stale_megaflows
 from ovenbird.host.wire.arp_probe import Target, request
 from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, packet_out
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
@@ -28,7 +29,6 @@ from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
-from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.conntrack.entries import UDP, Entry
 from ovenbird.plan.conntrack.migration import (
     ZONE,
@@ -40,7 +40,6 @@ from ovenbird.plan.conntrack.migration import (
 )
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.plan.replication.entries import line_of, parse_line
-from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.tasks import batches
@@ -64,8 +63,7 @@ async def complete_arrival(port: str, chassis: Chassis, conntrack: Conntrack, so
             # OVN 23.03.1 omits the flows that need a resident port if it claims the port during another transaction.
             await repairs.recompute(chassis.controller_spec, delay_s)
             await _probe_virtual_ips(port, chassis, conntrack, southbound)
-            if chassis.datapath is Datapath.NETDEV:  # in 3.1.0, a megaflow that overlaps another can keep its `drop`
-                await daemon.appctl(chassis.vswitchd_spec, "revalidator/purge", timeout_s=COMMAND_S)
+            await purge_stale_megaflows(chassis.vswitchd_spec, chassis.datapath)
 
 
 def _is_claimed(replica: Replica) -> bool:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+CLEARLY = 2.0
+"""The factor by which two loss rates must differ, in addition to confidence intervals that do not overlap."""
+
 
 @dataclass(frozen=True, slots=True)
 class Loss:

@@ -15,10 +15,12 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from ovenbird.plan.gateways.bfd import HANDSHAKE_S
+
 MAX_WAIT_S = 10.0
 """The maximum wait for flows if no other gateway can serve in the meantime."""
-GATEWAYS_FIRST_S = 2.5
-"""How long to wait for BFD with the other gateways. A down session sends once a second (RFC 5880, 6.8.3)."""
+GATEWAYS_FIRST_S = HANDSHAKE_S - 0.5
+"""How long to wait for BFD with the other gateways. It ends before the controller takes a session for failed."""
 
 Sessions = Mapping[str, bool | None]
 """Peer -> whether the BFD session with it is up."""

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.gateway_host.peers import IpNews
 from ovenbird.plan.gateways.health import BY_IPV6
-from ovenbird.plan.gateways.ip_paths import TRIAL_S
+from ovenbird.plan.gateways.trials import TRIAL_S
 
 ROUND_S, JITTER_S = 0.5, 0.2
 """Without jitter, one gateway could always be just ahead of another at a rate limiter."""
@@ -109,7 +109,10 @@ class _Path:
         """Record a round that is over."""
         self.outcomes.append(bool(sent.answered))
         if answered := next((probe for probe in sent.probes if probe.number in sent.answered), None):
-            self.source, self.target = answered.source, answered.target
+            self.source = (
+                answered.source if answered.source in self.subject.sources else self.source
+            )  # it may have left
+            self.target = answered.target
             self.has_answered, self.is_silent, self.traffic_s = True, False, -math.inf
         else:
             self.is_silent |= len(self.outcomes) == SILENT_ROUNDS and not any(self.outcomes)

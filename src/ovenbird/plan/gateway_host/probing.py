@@ -382,7 +382,8 @@ class Prober(Generic[Address]):
         # A gateway that a policer starves gets no reply, and so has no rate of its own yet.
         if (peers and self._are_peers_policed) or min(own_rate, luckiest_rate) >= POLICED_RATE:
             return LOSSY_MISSES
-        rate = min(0.99, max(own_rate, luckiest_rate, CHANCE))
+        # The first few misses of a link that has just become full underestimate its rate.
+        rate = min(0.99, max(own_rate + min(own_rate, 0.1), luckiest_rate, CHANCE))
         is_lossy = own_rate > 0 or any(peer.missed_percent for peer in peers)
         most = LOSSY_MISSES if is_lossy else SHARED_MISSES
         return max(FAILURE_THRESHOLD, min(most, math.ceil(math.log(CHANCE, rate))))

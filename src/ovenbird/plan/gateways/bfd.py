@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from ovenbird.model.cluster import Bfd, Cluster
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
 
+HANDSHAKE_S = 3.0
+"""A session that is down sends once a second, and needs three packets to come up (RFC 5880)."""
 INTERVALS_MS = (50, 100, 200, 500)
 """The possible intervals. The search starts at the policy's own interval."""
 MAX_SLOWDOWN = 4

@@ -12,13 +12,13 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports import facts
 from ovenbird.plan.gateways import dead_next_hops, orders, partition, readiness, sessions
+from ovenbird.plan.gateways.assessment import RECHECK_S, SLOW_RECHECK_S, Assessment, assess
 from ovenbird.plan.gateways.dead_next_hops import HopKey, HopStatus
 from ovenbird.plan.gateways.health import Measurements
 from ovenbird.plan.gateways.hysteresis import HoldDown
 from ovenbird.plan.gateways.members import conditions_of
 from ovenbird.plan.gateways.orders import Orders, Promotion
 from ovenbird.plan.gateways.partition import Pair, Partition, PartitionState
-from ovenbird.plan.gateways.ranking import CUT_RECHECK_S, RECHECK_S, Ranking, rank
 from ovenbird.plan.gateways.readiness import ReadinessState
 from ovenbird.plan.gateways.sessions import Sessions
 from ovenbird.plan.gateways.snapshot import Snapshot, chassis_states, workload_hop_state
@@ -34,7 +34,7 @@ class State:
     orders: Orders = field(default_factory=Orders)
     sessions: Sessions = field(default_factory=Sessions)
     readiness: ReadinessState = field(default_factory=ReadinessState)
-    ranking: Ranking = field(default_factory=Ranking)
+    assessment: Assessment = field(default_factory=Assessment)
     pairs: PartitionState = field(default_factory=PartitionState)
     next_hops: Mapping[HopKey, HopStatus] = field(default_factory=dict)
     confirmation_s: float = -math.inf
@@ -43,8 +43,8 @@ class State:
     @property
     def recheck_s(self) -> float:
         """How soon a suspected fault may have lasted long enough to count; infinite if there is none."""
-        doubt_s = CUT_RECHECK_S if self.sessions.doubted else math.inf
-        return RECHECK_S if self.pairs.is_waiting else min(doubt_s, self.ranking.recheck_s)
+        doubt_s = SLOW_RECHECK_S if self.sessions.doubted else math.inf
+        return RECHECK_S if self.pairs.is_waiting else min(doubt_s, self.assessment.recheck_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,7 +109,7 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     snapshot = replace(snapshot, reports=reports)
     ready, gateways = readiness.observe(before.readiness, snapshot, now_s)
     gateways = replace(gateways, dead=gateways.dead - bfd.doubted, doubted=bfd.doubted)
-    ranking = rank(before.ranking, snapshot, gateways, before.orders.placement.preferred, now_s)
+    assessment = assess(before.assessment, snapshot, gateways, before.orders.placement.preferred, now_s)
 
     chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead))
     pairs = partition.evaluate(
@@ -118,16 +118,16 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
         now_s,
         hold_down,
         majority_age_s=snapshot.majority_age_s,
-        unstable=ranking.losses.unstable_pairs,
-        failing=ranking.failing,
-        cuts=[frozenset(link) for link in ranking.losses.cuts.confirmed],
+        unstable=assessment.unstable_pairs,
+        failing=assessment.failing,
+        cuts=[frozenset(link) for link in assessment.losses.cuts.confirmed],
     )
     needs_confirmation = now_s - before.confirmation_s >= CONFIRM_EVERY_S and partition.needs_confirmation(chassis)
 
-    conditions = conditions_of(snapshot, gateways, ranking, pairs.partitions)
+    conditions = conditions_of(snapshot, gateways, assessment, pairs.partitions)
     ordered, promotions = orders.advance(before.orders, conditions, now_s)
 
-    reported = _next_hop_states(snapshot, ranking, gateways.dead)
+    reported = _next_hop_states(snapshot, assessment, gateways.dead)
     next_hops = dead_next_hops.evaluate(reported, before.next_hops, now_s, hold_down, snapshot.ports.alternatives)
     placement = replace(ordered.placement, unreachable_hops=_withdrawn_by_port(next_hops))
 
@@ -135,13 +135,13 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
         orders=replace(ordered, placement=placement),
         sessions=bfd,
         readiness=ready,
-        ranking=ranking,
+        assessment=assessment,
         pairs=pairs,
         next_hops=next_hops,
         confirmation_s=now_s if needs_confirmation else before.confirmation_s,
     )
     events = (
-        *_health_events(before.ranking.reasons, ranking.reasons),
+        *_health_events(before.assessment.reasons, assessment.reasons),
         *_pair_events(before.pairs.partitions, pairs.partitions),
         *_route_events(before.orders.placement.unreachable_hops, placement.unreachable_hops),
     )
@@ -160,9 +160,11 @@ def _needed_gateways(ordered: Orders, snapshot: Snapshot, dead: frozenset[str]) 
     return needed
 
 
-def _next_hop_states(snapshot: Snapshot, ranking: Ranking, dead: frozenset[str]) -> dict[HopKey, facts.State | None]:
+def _next_hop_states(
+    snapshot: Snapshot, assessment: Assessment, dead: frozenset[str]
+) -> dict[HopKey, facts.State | None]:
     """Return the state of each next hop of an ECMP route, as the host that would send to it sees it."""
-    measured = {gateway.name: gateway for gateway in ranking.measured}
+    measured = {gateway.name: gateway for gateway in assessment.measured}
     states: dict[HopKey, facts.State | None] = {}
     for (port, via), check in snapshot.ports.external_hops.items():
         states[port, via] = _check_state(measured.get(snapshot.active.get(port) or ""), check)

@@ -15,11 +15,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum
 
+from ovenbird.plan.gateways.bfd import HANDSHAKE_S
+
 DEFAULT_DELAY_S = 60.0
 """The default of `failback_delay_s`."""
 PENDING_S = 10.0
 """How long a newly prioritized gateway may take to become active before another active gateway counts as a failover."""
-NEW_ORDER_S = 3.0
+NEW_ORDER_S = HANDSHAKE_S
 """No failover is recognized for this long after an order changes, even if the first gateway was seen active.
 
 The BFD sessions of a new group come up one at a time, and gateways claim the router in turn in the meantime.
@@ -54,7 +56,7 @@ class Cause(Enum):
 
 
 PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK, Cause.TRIAL})
-"""Causes of a move away from a working gateway. The move from an unhealthy one is planned too, if it still forwards."""
+"""Causes of a move away from a working gateway. The move from an avoided one is planned too, if it still forwards."""
 
 
 class Fault(IntEnum):
@@ -81,7 +83,7 @@ class Gateways:
 
     drained: frozenset[str] = frozenset()
     """Gateways that an operator has drained."""
-    unhealthy: frozenset[str] = frozenset()
+    avoided: frozenset[str] = frozenset()
     """Gateways that failed health checks. Each router adds its own."""
     healthy_since_s: Mapping[str, float] = field(default_factory=dict)
     """Gateways that are known to be healthy, and since when."""
@@ -101,31 +103,31 @@ class Gateways:
 
     They get the lowest priority, which moves no other router.
     """
-    awaited: frozenset[str] = frozenset()
+    not_rejoined: frozenset[str] = frozenset()
     """Hosts that have survived the loss of all central hosts and have not joined again. They cannot follow a move."""
     stalled: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway port -> its senders whose ovn-controller cannot follow a move now."""
-    impaired: frozenset[str] = frozenset()
+    with_failed_checks: frozenset[str] = frozenset()
     """Gateways that fail a check of their forwarding. One that has only lost its ovn-controller still forwards."""
 
     @property
     def obstacles(self) -> object:
         """A value that changes when a move that had to wait may have become possible or necessary."""
-        return set(self.healthy_since_s), self.dead, self.doubted, self.stalled, self.impaired
+        return set(self.healthy_since_s), self.dead, self.doubted, self.stalled, self.with_failed_checks
 
     @property
-    def last(self) -> frozenset[str]:
+    def ranked_last(self) -> frozenset[str]:
         """The gateways that come last in every order."""
-        return self.excluded | self.lost
+        return self.drained_or_avoided | self.lost
 
     @property
-    def excluded(self) -> frozenset[str]:
+    def drained_or_avoided(self) -> frozenset[str]:
         """The gateways that should have no active routers."""
-        return self.drained | self.unhealthy
+        return self.drained | self.avoided
 
     def for_router(self, router: RouterState) -> Gateways:
-        """Return this state with the gateways added that are unhealthy for one router."""
-        return replace(self, unhealthy=self.unhealthy | router.unhealthy) if router.unhealthy else self
+        """Return this state with the gateways added that are avoided for one router."""
+        return replace(self, avoided=self.avoided | router.avoided) if router.avoided else self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -138,17 +140,17 @@ class RouterState:
     eligible: frozenset[str]
     """All gateways that are eligible for it."""
     preferred: str
-    unhealthy: frozenset[str] = frozenset()
+    avoided: frozenset[str] = frozenset()
     """Gateways that fail more of its health requirements than others do (`ovenbird.plan.gateways.health`)."""
     faults: Mapping[str, Fault] = field(default_factory=dict)
-    """What is wrong with each gateway now. One in hold-down has no fault, and a fault of all makes none unhealthy."""
-    barred: frozenset[str] = frozenset()
+    """What is wrong with each gateway now. One in hold-down has no fault, and a fault of all makes none avoided."""
+    partitioned: frozenset[str] = frozenset()
     """Eligible gateways that are partitioned from a member of its group (`ovenbird.plan.gateways.partition`)."""
     requested: str = ""
     """The preferred gateway that an operator requested, while that request is pending; otherwise ""."""
     requested_cause: Cause = Cause.MOVE
     trial: str = ""
-    """The gateway that is being tried with this router (`ovenbird.plan.gateways.ip_paths`); otherwise ""."""
+    """The gateway that is being tried with this router (`ovenbird.plan.gateways.trials`); otherwise ""."""
     active: str | None = None
     """The active gateway according to SB; None if it is unknown or there is none."""
     failback: Failback = Failback.DELAYED
@@ -178,10 +180,10 @@ class FailbackState:
     """When the order was last changed to follow a failover."""
     preferred_failed_s: float = -math.inf
     """When the preferred gateway last had a worse fault than the first one."""
-    barred: frozenset[str] = frozenset()
-    """The gateways that were barred at the last decision."""
+    partitioned: frozenset[str] = frozenset()
+    """The gateways that were partitioned at the last decision."""
     rejoined_s: float = -math.inf
-    """When a barred gateway last returned to the group."""
+    """When a partitioned gateway last returned to the group."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -209,13 +211,13 @@ def decide(router: RouterState, memory: FailbackState | None, gateways: Gateways
         memory = replace(memory, settled=True)
     if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
         memory = replace(memory, preferred_failed_s=now_s)
-    if memory.barred != router.barred:
-        rejoined_s = now_s if memory.barred - router.barred else memory.rejoined_s
-        memory = replace(memory, barred=router.barred, rejoined_s=rejoined_s)
+    if memory.partitioned != router.partitioned:
+        rejoined_s = now_s if memory.partitioned - router.partitioned else memory.rejoined_s
+        memory = replace(memory, partitioned=router.partitioned, rejoined_s=rejoined_s)
 
     first, cause = _choose_first(router, memory, gateways, now_s)
-    # The senders have had no BFD session with a barred gateway, and do not use it until those are up.
-    if cause in PLANNED_CAUSES and leader not in gateways.unhealthy and now_s - memory.rejoined_s < NEW_ORDER_S:
+    # The senders have had no BFD session with a partitioned gateway, and do not use it until those are up.
+    if cause in PLANNED_CAUSES and leader not in gateways.avoided and now_s - memory.rejoined_s < NEW_ORDER_S:
         first = leader
     # An operator's request restarts the wait, even if the requested gateway is already first.
     if first != leader or first == router.requested:
@@ -244,8 +246,8 @@ def merge_group(group: Sequence[RouterState]) -> RouterState:
 
 def still_forwards(router: RouterState, gateway: str, gateways: Gateways) -> bool:
     """Return whether a gateway carries some of a router's traffic, so that a planned move can keep that."""
-    has_stopped = gateway in router.unhealthy and router.faults.get(gateway, Fault.NONE) >= Fault.NO_TRAFFIC
-    return not (has_stopped or gateway in gateways.dead or gateway in router.barred)
+    has_stopped = gateway in router.avoided and router.faults.get(gateway, Fault.NONE) >= Fault.NO_TRAFFIC
+    return not (has_stopped or gateway in gateways.dead or gateway in router.partitioned)
 
 
 def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gateways) -> list[str]:
@@ -253,7 +255,7 @@ def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gate
 
     OVN knows nothing of uplinks, so a drained gateway that works must come before one that does not.
     """
-    last = gateways.last | router.unhealthy
+    last = gateways.ranked_last | router.avoided
 
     def rank(gateway: str) -> tuple[bool, Fault, bool]:
         if gateway not in last:
@@ -277,7 +279,7 @@ def _choose_first(
     if last_resort := _last_resort(router, gateways):
         return last_resort
     # OVN never moves a gateway router, even if its gateway is dead.
-    if leader in gateways.excluded or (router.pinned and leader in gateways.dead):
+    if leader in gateways.drained_or_avoided or (router.pinned and leader in gateways.dead):
         return _replacement(router, gateways)
     if _is_failback_due(router, memory, gateways, now_s):
         return router.preferred, Cause.FAILBACK
@@ -289,7 +291,7 @@ def _choose_first(
 def _waits_for_senders(router: RouterState, gateways: Gateways) -> bool:
     """Whether a move would stop working traffic. A sender's flows have the order that its ovn-controller last saw."""
     leader = router.order[0]
-    is_broken = leader in gateways.dead or (leader in gateways.unhealthy and leader in gateways.impaired)
+    is_broken = leader in gateways.dead or (leader in gateways.avoided and leader in gateways.with_failed_checks)
     is_stalled = any(port in gateways.stalled for port in (router.name, *router.merged))
     return is_stalled and router.active == leader and not is_broken
 
@@ -309,10 +311,10 @@ def _is_ready(router: RouterState, gateway: str, gateways: Gateways) -> bool:
 def _may_take_over(router: RouterState, gateway: str, gateways: Gateways) -> bool:
     """Whether a gateway is healthy and in service.
 
-    A failed check makes it unhealthy only beside a better report. The first gateway's agent may be down, though, and
+    A failed check makes it avoided only beside a better report. The first gateway's agent may be down, though, and
     the router must not leave that gateway for one that is known to be broken.
     """
-    if not _is_ready(router, gateway, gateways) or gateway in gateways.excluded:
+    if not _is_ready(router, gateway, gateways) or gateway in gateways.drained_or_avoided:
         return False
     return _fault(router, gateway, gateways) <= _fault(router, router.order[0], gateways)
 
@@ -322,12 +324,12 @@ def _has_healthy_gateway(router: RouterState, gateways: Gateways) -> bool:
 
 
 def _last_resort(router: RouterState, gateways: Gateways) -> tuple[str, Cause] | None:
-    """Return a drained or unhealthy gateway that forwards better than the router's own, if no healthy one is left."""
+    """Return a drained or avoided gateway that forwards better than the router's own, if no healthy one is left."""
     serving = router.order[0]
     if serving in gateways.dead and not router.pinned:
         # OVN fails over by BFD alone, so it may have chosen a gateway that cannot forward.
         serving = router.active or serving
-    needs_controller = serving in gateways.unhealthy or (router.pinned and serving in gateways.dead)
+    needs_controller = serving in gateways.avoided or (router.pinned and serving in gateways.dead)
     if not needs_controller or _has_healthy_gateway(router, gateways):
         return None
 
@@ -369,8 +371,8 @@ def _is_failback_due(router: RouterState, memory: FailbackState, gateways: Gatew
         return False
     if router.failback is Failback.PREEMPT:
         return True
-    # An awaited host forwards by its old flows, so it would not follow the move.
-    if router.active != leader or gateways.awaited:
+    # A host that has not rejoined forwards by its old flows, so it would not follow the move.
+    if router.active != leader or gateways.not_rejoined:
         return False
     # Every fault and every move restarts the delay, so that a flapping gateway causes only one failover.
     began_s = max(gateways.healthy_since_s[router.preferred], memory.preferred_failed_s, memory.changed_s)
@@ -384,11 +386,13 @@ def _has_failed_over(router: RouterState, memory: FailbackState, gateways: Gatew
         return False
     if active not in router.order or active not in router.eligible:
         return False
-    # A drained or unhealthy gateway comes first only if it is all that is left.
-    if active in gateways.excluded and (leader not in gateways.dead or _has_healthy_gateway(router, gateways)):
+    # A drained or avoided gateway comes first only if it is all that is left.
+    if active in gateways.drained_or_avoided and (
+        leader not in gateways.dead or _has_healthy_gateway(router, gateways)
+    ):
         return False
-    # An awaited gateway continues to serve with its old flows, whatever the new SB says.
-    if leader in gateways.awaited or leader in gateways.doubted:
+    # A gateway that has not rejoined continues to serve with its old flows, whatever the new SB says.
+    if leader in gateways.not_rejoined or leader in gateways.doubted:
         return False
     # If a third host sees the first gateway, the two are partitioned, and both serve the router.
     if memory.settled and gateways.seen_by.get(leader, frozenset()) - {leader, active}:
@@ -403,7 +407,7 @@ def _has_failed_over(router: RouterState, memory: FailbackState, gateways: Gatew
 
 
 def _reorder(router: RouterState, first: str, gateways: Gateways) -> tuple[str, ...]:
-    """Return the order with `first` at the top and `gateways.last` at the bottom, cut to the desired count.
+    """Return the order with `first` at the top and `gateways.ranked_last` at the bottom, cut to the desired count.
 
     The active gateway stays a member until another takes over. If the active gateway is unknown, all members stay.
     """

@@ -22,7 +22,8 @@ class HoldDown:
     first_s: float
     longest_s: float
     memory_s: float = 900.0
-    """A relapse within this time doubles the hold-down."""
+    """A relapse within this time multiplies the hold-down by `factor`."""
+    factor: float = 2.0
 
     @classmethod
     def of(cls, times: GatewaySettings) -> HoldDown:
@@ -31,9 +32,16 @@ class HoldDown:
 
     def duration_s(self, failures_s: Sequence[float], now_s: float) -> float:
         """Return the length of the hold-down after failures at these times, including the latest."""
-        relapses = sum(at_s > now_s - self.memory_s for at_s in failures_s) - 1
-        return min(self.longest_s, self.first_s * 2.0 ** min(20, max(0, relapses)))
+        return self.after_s(len(self.recent(failures_s, now_s)))
+
+    def after_s(self, failures: int) -> float:
+        """Return the length of the hold-down after this many failures."""
+        return min(self.longest_s, self.first_s * float(self.factor ** min(20, max(0, failures - 1))))
+
+    def recent(self, failures_s: Sequence[float], now_s: float) -> tuple[float, ...]:
+        """Return the failure times that still count."""
+        return tuple(at_s for at_s in failures_s if now_s - at_s < self.memory_s)
 
     def add_failure(self, failures_s: Sequence[float], now_s: float) -> tuple[float, ...]:
         """Return the failure times that still count, followed by `now_s`."""
-        return (*(at_s for at_s in failures_s if at_s > now_s - self.memory_s), now_s)
+        return (*self.recent(failures_s, now_s), now_s)

@@ -10,13 +10,13 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Role
+from ovenbird.plan.gateways.assessment import Assessment
 from ovenbird.plan.gateways.failback import Fault, Gateways, RouterState
 from ovenbird.plan.gateways.foreign_lists import ForeignPort
 from ovenbird.plan.gateways.foreign_states import MODE
 from ovenbird.plan.gateways.partition import Pair, Partition, allowed_members, format_partitions
 from ovenbird.plan.gateways.placement import RouterNeed, Schedule, is_eligible, schedule
 from ovenbird.plan.gateways.ports import DeclaredPort, Ports
-from ovenbird.plan.gateways.ranking import Ranking
 from ovenbird.plan.gateways.snapshot import Request, Snapshot, gateway_hosts, senders_by_list
 from ovenbird.plan.objects.rows import Gateway, Placement
 
@@ -31,7 +31,7 @@ class Conditions:
     mapped: Mapping[str, frozenset[str]]
     """Gateway -> the physical networks on which it can serve foreign routers."""
     gateways: Gateways
-    unhealthy: Mapping[str, frozenset[str]]
+    avoided: Mapping[str, frozenset[str]]
     faults: Mapping[str, Mapping[str, Fault]]
     partitions: Mapping[Pair, Partition]
     senders: Mapping[str, frozenset[str]]
@@ -42,7 +42,7 @@ class Conditions:
 
 
 def conditions_of(
-    snapshot: Snapshot, gateways: Gateways, ranking: Ranking, partitions: Mapping[Pair, Partition]
+    snapshot: Snapshot, gateways: Gateways, assessment: Assessment, partitions: Mapping[Pair, Partition]
 ) -> Conditions:
     """Return the conditions in a snapshot, given what has been concluded about the gateways."""
     cluster = snapshot.cluster
@@ -53,34 +53,34 @@ def conditions_of(
         hosts=gateway_hosts(cluster, snapshot.reports),
         mapped={host.name: host.physnets.union(host.bridge_mappings) for host in hosts},
         gateways=gateways,
-        unhealthy=ranking.unhealthy,
-        faults=ranking.faults,
+        avoided=assessment.avoided,
+        faults=assessment.faults,
         partitions=partitions,
         senders=senders_by_list(snapshot) if partitions else {},
         active=snapshot.active,
         requests=snapshot.requests,
-        trials=ranking.ip_paths.trials(snapshot.ports),
+        trials=assessment.tried(snapshot.ports),
     )
 
 
 def choose_members(placement: Placement, conditions: Conditions, recovered: Collection[Pair]) -> Schedule:
     """Give every declared port its gateways, without reordering those that it has."""
     needs = [port.need for port in conditions.ports.declared.values()]
-    barred = {need.name: removed for need in needs if (removed := _barred(need, placement, conditions))}
+    partitioned = {need.name: removed for need in needs if (removed := _partitioned(need, placement, conditions))}
     scheduled = schedule(
         needs,
         conditions.hosts,
         placement,
-        excluded=conditions.gateways.last,
-        unhealthy=conditions.unhealthy,
+        excluded=conditions.gateways.ranked_last,
+        avoided=conditions.avoided,
         active_gateways=conditions.active,
-        barred=barred,
+        partitioned=partitioned,
     )
-    watched = _with_partitions(scheduled.placement, conditions.hosts, barred, conditions.partitions, recovered)
+    watched = _with_partitions(scheduled.placement, conditions.hosts, partitioned, conditions.partitions, recovered)
     return replace(scheduled, placement=watched)
 
 
-def _barred(need: RouterNeed, placement: Placement, conditions: Conditions) -> frozenset[str]:
+def _partitioned(need: RouterNeed, placement: Placement, conditions: Conditions) -> frozenset[str]:
     """Return the gateways that must not be in a declared port's group."""
     if not conditions.partitions:
         return frozenset()
@@ -91,7 +91,7 @@ def _barred(need: RouterNeed, placement: Placement, conditions: Conditions) -> f
 
 
 def _allowed(port: str, candidates: Sequence[str], members: Sequence[str], conditions: Conditions) -> tuple[str, ...]:
-    unhealthy = conditions.unhealthy.get(port, ())
+    avoided = conditions.avoided.get(port, ())
     senders = conditions.senders.get(port, ())
     active = conditions.active.get(port)
     # A gateway that has returned may get a router before the hold-down of its pair has ended. Its claim is not stale.
@@ -99,13 +99,13 @@ def _allowed(port: str, candidates: Sequence[str], members: Sequence[str], condi
         active = ""
     elif active in conditions.gateways.dead and active not in members:
         active = None  # its successor considers itself isolated while the group has another dead member
-    return allowed_members(candidates, members, active, conditions.partitions, unhealthy, senders)
+    return allowed_members(candidates, members, active, conditions.partitions, avoided, senders)
 
 
 def _with_partitions(
     placement: Placement,
     hosts: Sequence[Gateway],
-    barred: Mapping[str, frozenset[str]],
+    partitioned: Mapping[str, frozenset[str]],
     partitions: Mapping[Pair, Partition],
     recovered: Collection[Pair],
 ) -> Placement:
@@ -115,7 +115,7 @@ def _with_partitions(
         names = sorted(host.name for host in hosts if physnet in host.physnets)
         if any(pair.issubset(names) for pair in (*partitions, *recovered)):
             watched[physnet] = tuple(names)
-    vacant = frozenset(name for name in barred if len(placement.routers.get(name, ())) == 1)
+    vacant = frozenset(name for name in partitioned if len(placement.routers.get(name, ())) == 1)
     return replace(placement, vacant=vacant, watched=watched, partitioned=format_partitions(partitions))
 
 
@@ -123,14 +123,14 @@ def declared_state(port: DeclaredPort, placement: Placement, conditions: Conditi
     """Return the state of a declared port that has gateways in a placement."""
     need = port.need
     name = need.name
-    barred = _barred(need, placement, conditions)
+    partitioned = _partitioned(need, placement, conditions)
     state = RouterState(
         name=name,
         order=tuple(gateway for gateway, _ in placement.routers[name]),
-        eligible=frozenset(host.name for host in conditions.hosts if is_eligible(host, need)) - barred,
-        barred=barred,
+        eligible=frozenset(host.name for host in conditions.hosts if is_eligible(host, need)) - partitioned,
+        partitioned=partitioned,
         preferred=placement.preferred_gateway(name),
-        unhealthy=conditions.unhealthy.get(name, frozenset()),
+        avoided=conditions.avoided.get(name, frozenset()),
         faults=conditions.faults.get(name, {}),
         trial=conditions.trials.get(name, ""),
         active=conditions.active.get(name),
@@ -155,9 +155,9 @@ def foreign_state(port: ForeignPort, order: Sequence[str], conditions: Condition
         name=port.name,
         order=allowed,
         eligible=frozenset(host for host in allowed if port.physnet in conditions.mapped.get(host, ())),
-        barred=frozenset(listed).difference(allowed),
+        partitioned=frozenset(listed).difference(allowed),
         preferred=request.gateway if request and request.gateway in listed else listed[0],
-        unhealthy=conditions.unhealthy.get(port.name, frozenset()),
+        avoided=conditions.avoided.get(port.name, frozenset()),
         faults=conditions.faults.get(port.name, {}),
         trial=conditions.trials.get(port.name, ""),
         active=conditions.active.get(port.name),

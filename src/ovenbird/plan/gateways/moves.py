@@ -34,7 +34,7 @@ def drain_moves(
 ) -> tuple[Move, ...]:
     """Return the moves for a drain. Raises `Refused` (`last_gateway`) if a router has nowhere to go, unless forced."""
     _require_gateway(node, names)
-    left = [name for name in names if name not in gateways.excluded and name != node]
+    left = [name for name in names if name not in gateways.drained_or_avoided and name != node]
     drained = replace(gateways, drained=gateways.drained | {node})
     affected = [router for router in routers if node in (router.order[0], router.active)]
     moves, stuck = [], []
@@ -53,7 +53,8 @@ def drain_moves(
             f"{node} cannot be drained: {_drain_blocker(stuck, left)}",
             code="last_gateway",
             subject=node,
-            evidence=_abbreviate(stuck) or f"drained or unhealthy: {_abbreviate(sorted(gateways.excluded)) or 'none'}",
+            evidence=_abbreviate(stuck)
+            or f"drained or unhealthy: {_abbreviate(sorted(gateways.drained_or_avoided)) or 'none'}",
             hint=f"{remedy}; with --force, routers that cannot move stay on this one",
         )
     return tuple(sorted(moves))
@@ -97,7 +98,7 @@ def single_move(
         hint = did_you_mean(router, [each.name for each in known]) or "see `ovenbird gateway list`"
         hint += "; routers of other systems can be moved only with `manage_foreign_routers` in the Cluster"
         raise UserError(f"Router/{router} has no gateway to move from", code="not_found", hint=hint)
-    if to in found.barred:
+    if to in found.partitioned:
         raise Refused(
             f"{to} was removed from the HA chassis group of Router/{router}: it cannot reach {found.order[0]}",
             code="apart",
@@ -119,7 +120,7 @@ def single_move(
             subject=to,
             evidence=f"eligible gateways: {_abbreviate(sorted(found.eligible))}",
         )
-    if to in gateways.for_router(found).excluded:
+    if to in gateways.for_router(found).drained_or_avoided:
         if to in gateways.drained:
             hint = f"run `ovenbird gateway undrain {to}` first"
             raise Refused(f"{to} is drained", code="excluded", subject=to, hint=hint)
@@ -157,13 +158,13 @@ def rebalancing(routers: Iterable[RouterState], gateways: Gateways) -> tuple[Mov
 def _assignment(router: RouterState, gateways: Gateways, routers: Sequence[RouterState]) -> Assignment:
     """Return where a router counts: on its preferred gateway if it will fail back, otherwise on its first one."""
     gateways = gateways.for_router(router)
-    candidates = router.eligible & (frozenset(gateways.healthy_since_s) - gateways.excluded)
+    candidates = router.eligible & (frozenset(gateways.healthy_since_s) - gateways.drained_or_avoided)
     candidates -= {
         each.preferred for each in routers if router.apart and each.apart == router.apart and each is not router
     }
     preferred = router.requested if router.requested in router.eligible else router.preferred
     fails_back = preferred == router.requested or router.failback is not Failback.MANUAL
-    stays = not fails_back or preferred not in router.eligible or preferred in gateways.excluded
+    stays = not fails_back or preferred not in router.eligible or preferred in gateways.drained_or_avoided
     return Assignment(
         router=router.name, at=router.order[0] if stays else preferred, preferred=preferred, candidates=candidates
     )

@@ -113,8 +113,8 @@ def _member_inputs(conditions: Conditions) -> object:
     return (
         conditions.ports.declared,
         conditions.hosts,
-        conditions.gateways.last,
-        conditions.unhealthy,
+        conditions.gateways.ranked_last,
+        conditions.avoided,
         _partition_inputs(conditions),
     )
 
@@ -134,10 +134,10 @@ def _partition_inputs(conditions: Conditions) -> object:
 
 def _order_inputs(conditions: Conditions) -> object:
     return (
-        conditions.gateways.last,
+        conditions.gateways.ranked_last,
         conditions.gateways.drained,
         conditions.gateways.obstacles,
-        conditions.unhealthy,
+        conditions.avoided,
         conditions.faults,
         conditions.requests,
         conditions.trials,
@@ -229,8 +229,8 @@ class _Draft:
         # The standbys follow the owner's order again as soon as nothing speaks against it.
         standbys = (host for host in state.rows.owner_order if host in decision.order[1:])
         order = (decision.order[0], *failback.ranked_standbys(router, standbys, conditions.gateways))
-        avoided = conditions.gateways.for_router(router).last.intersection(router.order)
-        state = replace(state, dispute=state.dispute.about((avoided, router.barred, requests)))
+        avoided = conditions.gateways.for_router(router).ranked_last.intersection(router.order)
+        state = replace(state, dispute=state.dispute.about((avoided, router.partitioned, requests)))
         state = foreign_states.with_order(state, order, network_groups.values(), conditions.gateways)
         if state.order == order:
             self._accept(router, names, decision)
@@ -276,7 +276,7 @@ class _Draft:
             if not failback.still_forwards(router, self._waiting[name].before, self._conditions.gateways):
                 del self._waiting[name]
         memory = next((self._memories[name] for name in names if name in self._memories), None)
-        is_taken_out = previous_first in router.barred
+        is_taken_out = previous_first in router.partitioned
         if is_taken_out:
             memory = None
         elif memory is not None and any(name in self._waiting for name in names):
@@ -284,7 +284,7 @@ class _Draft:
             memory = replace(memory, changed_s=self._now_s)
         decision = failback.decide(router, memory, self._conditions.gateways, self._now_s)
         if is_taken_out and decision.cause is None:
-            return replace(decision, cause=Cause.UNFIT if previous_first in router.unhealthy else Cause.UNPAIRED)
+            return replace(decision, cause=Cause.UNFIT if previous_first in router.avoided else Cause.UNPAIRED)
         return decision
 
     def _is_drain_cancelled(self, router: RouterState, names: Sequence[str]) -> bool:
@@ -315,5 +315,5 @@ class _Draft:
 
 
 def _is_request_pending(router: RouterState, decision: OrderDecision) -> bool:
-    """Whether a router has yet to move to the gateway that was requested for it, which may be unhealthy."""
+    """Whether a router has yet to move to the gateway that was requested for it, which may be avoided."""
     return decision.preferred == router.requested and decision.order[0] != router.requested

@@ -16,13 +16,14 @@ from enum import Enum
 from itertools import combinations
 
 from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S, REPORT_VALID_S, is_reporting
+from ovenbird.plan.gateways.bfd import HANDSHAKE_S
 from ovenbird.plan.gateways.hysteresis import HoldDown
 
 SETTLE_S = 0.3
 """How long the session between two gateways must be down, if both have had other sessions up for `STEADY_S`."""
-SETTLE_NEW_S = 3.0
+SETTLE_NEW_S = HANDSHAKE_S
 """The same if one of them came into service recently, because sessions come up one at a time."""
-STEADY_S = 3.0
+STEADY_S = HANDSHAKE_S
 """A gateway counts as established after it has had sessions up for this long."""
 FAILOVER_S = 3.0
 """How long OVN may take to move the routers of an isolated gateway without the controller."""
@@ -182,7 +183,7 @@ def allowed_members(
     members: Collection[str],
     active: str | None,
     partitions: Mapping[Pair, Partition],
-    unhealthy: Collection[str] = (),
+    avoided: Collection[str] = (),
     senders: Collection[str] = (),
 ) -> tuple[str, ...]:
     """Return the candidates that may be in a router's group, in order. At least one is always kept.
@@ -204,7 +205,7 @@ def allowed_members(
     def rank(name: str) -> tuple[bool, bool, bool]:
         # If all workloads are on one gateway, the other cannot reach any, however healthy it is.
         has_all_workloads = name in cut_off and set(senders) == {name}
-        return not has_all_workloads, name in unhealthy, name not in senders
+        return not has_all_workloads, name in avoided, name not in senders
 
     chosen: list[str] = []
     for name in sorted(alive, key=rank):

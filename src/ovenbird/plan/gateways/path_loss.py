@@ -7,9 +7,17 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import NO_FACTS, ClaimState, HostFacts
-from ovenbird.model.reports.loss import NO_LOSS, Loss, UplinkLoss
+from ovenbird.model.reports.loss import CLEARLY, NO_LOSS, Loss, UplinkLoss
+from ovenbird.plan.gateways.evidence import Evidence, Finding
+from ovenbird.plan.gateways.failback import Fault, Gateways
 from ovenbird.plan.gateways.health import Requirements
 
+LOSS = "loss"
+"""The name of this source's finding."""
+LASTING_S = 3.0
+"""The wait for partial loss."""
+SETTLE_S = 15.0 + LASTING_S
+"""Loss is estimated over many seconds, so two gateways never notice the end of a shared loss together."""
 CUT_S, SLOW_CUT_S = 0.8, 5.0
 """How long a host must have been cut off: if both ends have just seen their session fail, and otherwise."""
 ONE_WAY_PERCENT = 12.0
@@ -68,6 +76,21 @@ class PathLoss:
     def percent(self) -> float:
         """The estimated total."""
         return self.cut_percent + self.loss.percent
+
+    @property
+    def fault(self) -> Fault:
+        """How severe it is, if there is any."""
+        if self.is_total:
+            return Fault.NO_TRAFFIC
+        return Fault.HEAVY_LOSS if self.cut_percent or self.percent >= HEAVY_PERCENT else Fault.SLIGHT_LOSS
+
+    def is_clearly_worse(self, other: PathLoss) -> bool:
+        """Return whether another gateway loses half as much at most, with confidence intervals that do not overlap."""
+        if self.percent < CLEARLY * other.percent:
+            return False
+        if self.cut_percent > other.percent:
+            return True
+        return other.is_measured and self.cut_percent + self.loss.least > other.cut_percent + other.loss.most
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -182,6 +205,36 @@ def path_loss(
     )
 
 
+def evidence(
+    losses: Mapping[str, PathLoss], physnets: frozenset[str], gateways: Gateways, *, is_new_controller: bool
+) -> Evidence:
+    """Return the findings for the losses of the gateways on one path.
+
+    For a new controller they count at once. It would otherwise fail back first.
+    """
+    findings = {}
+    for name, own in losses.items():
+        if not own.why:
+            continue
+        spared = gateways.dead | (gateways.drained if own.fault is Fault.SLIGHT_LOSS else frozenset())
+        others = {other: loss for other, loss in losses.items() if other != name and other not in spared}
+        better = frozenset(other for other, loss in others.items() if own.is_clearly_worse(loss))
+        is_partial = not own.cut_percent
+        finding = Finding(
+            name=LOSS,
+            fault=own.fault,
+            why=own.why,
+            physnets=physnets,
+            better=better,
+            wait_s=LASTING_S if is_partial and not is_new_controller else 0.0,
+            is_shared=is_partial and not better and any(loss.loss.least for loss in others.values()),
+            settle_s=SETTLE_S if is_partial else 0.0,
+            partial_loss=own.loss if is_partial else None,
+        )
+        findings[name] = (finding,)
+    return Evidence(findings=findings)
+
+
 def _unlearned(facts: HostFacts, path: Path) -> Iterator[tuple[Loss, str]]:
     is_policed = any(uplink.slowdown > 1 for uplink in facts.fitness.loss.uplinks.values())
     for mac in sorted(path.macs & facts.outside.claims.keys()):
@@ -251,6 +304,10 @@ def _culprit(sender: str, receiver: str, uplinks: Mapping[str, UplinkLoss]) -> s
     for suspect, other in ((sender, receiver), (receiver, sender)):
         if max(rate.least for rate in probes[suspect]) > max(rate.most for rate in probes[other]):
             return suspect
+        # The frames have proved the loss, so far fewer probes tell whose it is if the other one loses none at all.
+        is_unpoliced = uplinks[suspect].slowdown == uplinks[other].slowdown == 1
+        if is_unpoliced and uplinks[other].path == NO_LOSS and CLEARLY * probes[suspect][0].percent >= loss.least:
+            return suspect
 
     # A next hop's replies are small, so only these frames show that large inbound ones are lost.
     at_sender = uplinks[sender]
@@ -275,3 +332,27 @@ def loss_rates(gateway: str, gateways: Reports) -> dict[str, float]:
         if uplink.path:
             losses[physnet], _ = uplink_loss(gateway, physnet, gateways)
     return {name: round(loss.percent, 1) for name, loss in losses.items()}
+
+
+def own_losses(name: str, gateways: Reports) -> list[str]:
+    """Return the descriptions of the losses that are a gateway's own, whether or not routers move for them."""
+    facts = gateways[name]
+    own = [tunnel_loss(name, facts, _own_tunnels(name, gateways))]
+    for physnet in facts.fitness.loss.uplinks:
+        # Loss of probes that no other gateway contradicts may be the upstream router's policing.
+        found = {other: uplink_loss(other, physnet, gateways) for other in _measuring(physnet, gateways)}
+        if name in found and any(loss.most < found[name][0].least for loss, _ in found.values()):
+            own.append(found[name])
+    return [why for loss, why in own if loss.least]
+
+
+def _measuring(physnet: str, gateways: Reports) -> list[str]:
+    return [name for name, facts in gateways.items() if facts.fitness.loss.uplinks.get(physnet, UplinkLoss()).path]
+
+
+def _own_tunnels(name: str, gateways: Reports) -> set[str]:
+    """Return a gateway's peers, except gateways with more lossy tunnels, and those that `tunnel.mtu` covers."""
+    counts = {one: sum(bool(loss.least) for loss in its.fitness.loss.hosts.values()) for one, its in gateways.items()}
+    facts = gateways[name]
+    narrow = {host for host, loss in facts.fitness.loss.hosts.items() if loss.percent >= MTU_PERCENT}
+    return {host for host in (*facts.bfd_up, *facts.fitness.loss.hosts) if counts.get(host, 0) <= counts[name]} - narrow

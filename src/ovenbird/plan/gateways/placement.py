@@ -96,15 +96,15 @@ def schedule(
     current: Placement,
     *,
     excluded: frozenset[str] = frozenset(),
-    unhealthy: Mapping[str, frozenset[str]] | None = None,
+    avoided: Mapping[str, frozenset[str]] | None = None,
     active_gateways: Mapping[str, str | None] | None = None,
-    barred: Mapping[str, frozenset[str]] | None = None,
+    partitioned: Mapping[str, frozenset[str]] | None = None,
 ) -> Schedule:
     """Place every router. The result is deterministic, and equals `current` if nothing changed.
 
-    Gateways that are `excluded`, or `unhealthy` for a router (router -> gateways), are used only after all others. A
+    Gateways that are `excluded`, or `avoided` for a router (router -> gateways), are used only after all others. A
     surplus member stays while `active_gateways` (router -> active gateway, None if unknown) shows that it is or may be
-    active. `barred` gateways (router -> gateways) are removed from a router's group even if they are active.
+    active. `partitioned` gateways (router -> gateways) are removed from a router's group even if they are active.
 
     Starting from an empty placement, with all gateways eligible and at least two per router, the number of active
     routers per gateway differs by at most 1, and by at most 2 after any one gateway fails. That holds for equal weights
@@ -117,9 +117,11 @@ def schedule(
     unplaced = []
     current = _with_one_order(routers, current)
     for router in sorted(routers, key=lambda router: router.name):
-        barred_here = (barred or {}).get(router.name, frozenset())
+        partitioned_here = (partitioned or {}).get(router.name, frozenset())
         eligible[router.name] = sorted(
-            gateway.name for gateway in gateways if is_eligible(gateway, router) and gateway.name not in barred_here
+            gateway.name
+            for gateway in gateways
+            if is_eligible(gateway, router) and gateway.name not in partitioned_here
         )
         if not eligible[router.name]:
             names = tuple(sorted(gateway.name for gateway in gateways))
@@ -141,7 +143,7 @@ def schedule(
             _preferred_first([gateway for gateway, _ in kept[router.name]], current.preferred.get(router.name))
         )
     needs = {router.name: router for router in routers if router.name in kept}
-    last = {name: excluded | (unhealthy or {}).get(name, frozenset()) for name in needs}
+    last = {name: excluded | (avoided or {}).get(name, frozenset()) for name in needs}
     placement = _fill_orders(needs, kept, eligible, current, last, load)
     return Schedule(placement=placement, unplaced=tuple(unplaced))
 

@@ -8,6 +8,7 @@ evidence makes it unknown, which is reported separately and does not count as he
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -16,7 +17,7 @@ from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.plan.gateways.bfd import dead_peers
 from ovenbird.plan.gateways.failback import Gateways
-from ovenbird.plan.gateways.health import OVN_CONTROLLER, OVS_VSWITCHD, is_impaired
+from ovenbird.plan.gateways.health import OVN_CONTROLLER, OVS_VSWITCHD, has_failed_check
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.snapshot import Snapshot, bfd_endpoints, chassis_states, stalled_senders, without_management
 
@@ -101,6 +102,7 @@ def _sees_a_peer(bfd: tuple[bool | None, ...]) -> bool | None:
 class ReadinessState:
     """The readiness of all gateways, and since when it has lasted. Times are monotonic."""
 
+    at_s: float = -math.inf
     statuses: Mapping[str, Readiness] = field(default_factory=dict)
     healthy_since_s: Mapping[str, float] = field(default_factory=dict)
     missed_since_s: Mapping[str, float] = field(default_factory=dict)
@@ -144,6 +146,7 @@ def advance(
         long_missed = before.long_missed
         missed_since_s |= dict.fromkeys(missed_since_s.keys() - long_missed, now_s)
     return ReadinessState(
+        at_s=now_s,
         statuses=statuses,
         healthy_since_s=healthy_since_s,
         missed_since_s=missed_since_s,
@@ -172,9 +175,9 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
         weights={host.name: host.weight for host in hosts},
         zones={host.name: host.zone for host in hosts if host.zone},
         lost=state.lost - without_management(snapshot),
-        awaited=snapshot.awaited,
+        not_rejoined=snapshot.not_rejoined,
         stalled=stalled_senders(snapshot),
-        impaired=frozenset(name for name, facts in reported.items() if is_impaired(facts.fitness)),
+        with_failed_checks=frozenset(name for name, facts in reported.items() if has_failed_check(facts.fitness)),
     )
 
 

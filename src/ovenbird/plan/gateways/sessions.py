@@ -13,11 +13,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports.facts import BfdReport
+from ovenbird.plan.gateways.bfd import HANDSHAKE_S
 from ovenbird.plan.gateways.hysteresis import held_since
 from ovenbird.plan.gateways.snapshot import Report, Reports
 
-HANDSHAKE_S = 3.0
-"""A session that is down sends once a second, and needs three packets to come up (RFC 5880)."""
 TOGETHER_S = 2.0
 """Sessions that fail within this time may have one cause."""
 RETURN_S = HANDSHAKE_S + 2.0

@@ -73,7 +73,7 @@ class Snapshot:
     """The hosts that have registered in SB; None while SB cannot be read."""
     confirms: Mapping[str, bool]
     """Host -> whether it has confirmed the current nb_cfg. A host is omitted if that is unknown."""
-    awaited: frozenset[str]
+    not_rejoined: frozenset[str]
     """The hosts that have not joined again since SB was restored."""
     active: Mapping[str, str | None]
     """Gateway port -> its active gateway; None if it is unknown or there is none."""

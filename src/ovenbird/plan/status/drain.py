@@ -72,7 +72,7 @@ def dependents(
     staying = {each.name for each in found if not each.is_moving}
     alone = f"will be interrupted, because {host} is the only BFD peer of the other gateway"
     found += [Dependent(Kind.ROUTER, name, alone) for name in paired if name not in staying]
-    usable = gateways.healthy_since_s.keys() - gateways.excluded
+    usable = gateways.healthy_since_s.keys() - gateways.drained_or_avoided
     found += [
         _external_port(each, can_leave=each.follows not in staying and not usable.isdisjoint(each.standbys))
         for each in running.external_ports_on(host)

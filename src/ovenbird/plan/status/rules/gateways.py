@@ -11,13 +11,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts, State
-from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
+from ovenbird.model.reports.loss import NO_LOSS
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
 from ovenbird.plan.gateways import bfd
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
-from ovenbird.plan.gateways.path_loss import MTU_PERCENT, has_loss, tunnel_loss, uplink_loss
+from ovenbird.plan.gateways.path_loss import has_loss, own_losses, uplink_loss
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
 from ovenbird.plan.status.rules.ip_paths import ip_path_findings
@@ -81,27 +81,8 @@ def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
             f"On {name}, run `ip -s link`, and check the cables, and the load, errors and MTU of its switch ports. If "
             f"the link is faulty and not merely full, run `ovenbird gateway drain {name}`"
         )
-        own = [tunnel_loss(name, facts, _own_tunnels(name, gateways))]
-        for physnet in facts.fitness.loss.uplinks:
-            # Loss of probes that no other gateway contradicts may be the upstream router's policing.
-            found = {other: uplink_loss(other, physnet, gateways) for other in _measuring(physnet, gateways)}
-            if name in found and any(loss.most < found[name][0].least for loss, _ in found.values()):
-                own.append(found[name])
-        yield from (
-            degraded("gateway.loss", name, f"gateway {name}: {why}", Remedy(hint)) for loss, why in own if loss.least
-        )
-
-
-def _measuring(physnet: str, gateways: Mapping[str, HostFacts]) -> list[str]:
-    return [name for name, facts in gateways.items() if facts.fitness.loss.uplinks.get(physnet, UplinkLoss()).path]
-
-
-def _own_tunnels(name: str, gateways: Mapping[str, HostFacts]) -> set[str]:
-    """Return a gateway's peers, except gateways with more lossy tunnels, and those that `tunnel.mtu` covers."""
-    counts = {one: sum(bool(loss.least) for loss in its.fitness.loss.hosts.values()) for one, its in gateways.items()}
-    facts = gateways[name]
-    narrow = {host for host, loss in facts.fitness.loss.hosts.items() if loss.percent >= MTU_PERCENT}
-    return {host for host in (*facts.bfd_up, *facts.fitness.loss.hosts) if counts.get(host, 0) <= counts[name]} - narrow
+        for why in own_losses(name, gateways):
+            yield degraded("gateway.loss", name, f"gateway {name}: {why}", Remedy(hint))
 
 
 def bfd_warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Iterator[StatusFinding]:

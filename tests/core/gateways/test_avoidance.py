@@ -1,13 +1,19 @@
 """When a router avoids a gateway for its loss, and when such moves stop."""
 
+from dataclasses import replace
+
 import pytest
 
 from ovenbird.model.reports.loss import Loss
-from ovenbird.plan.gateways.comparison import NOTHING, compare, to_avoid
+from ovenbird.plan.gateways.avoidance import NOTHING, judge
+from ovenbird.plan.gateways.evidence import Evidence, Finding
+from ovenbird.plan.gateways.failback import Fault, Gateways
 from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.path_loss import PathLoss
+from ovenbird.plan.gateways.path_loss import LOSS, PathLoss, evidence
 
 HOLD_DOWN = HoldDown(first_s=10, longest_s=600)
+NAMES, EXT, ALL_UP = ("g1", "g2", "g3"), frozenset({"ext"}), Gateways()
+G2 = frozenset({"g2"})
 CLEAN, CUT = PathLoss(), PathLoss(cut_percent=50, why="its tunnel is down")
 
 
@@ -17,15 +23,24 @@ def losing(percent, spread=1):
 
 class Router:
     def __init__(self):
-        self.comparison, self.now_s = NOTHING, 1000
+        self.record, self.now_s = NOTHING, 1000
 
-    def run(self, seconds, usable=("g1", "g2", "g3"), **losses):
-        """Return the avoided gateways after each second."""
+    def run(self, seconds, gateways=ALL_UP, failing=None, *, is_new_controller=False, **losses):
+        """Return the avoided gateways after each second. `failing` has the fault that a check shows on a gateway."""
+        failing = failing or {}
+        better = frozenset(NAMES).difference(failing).intersection(losses)
+        check = Finding(name="check", fault=Fault.NONE, why="", physnets=EXT, better=better, is_certain=True)
+        checks = Evidence(
+            findings={name: (replace(check, fault=failing[name]),) if name in failing else () for name in NAMES},
+            unknown=frozenset((name, LOSS) for name in NAMES if name not in losses),
+            silent=frozenset(NAMES).difference(losses),
+        )
+        found = checks | evidence(losses, EXT, gateways, is_new_controller=is_new_controller)
         avoided = []
         for _ in range(seconds):
             self.now_s += 1
-            self.comparison = compare(self.comparison, losses, usable, self.now_s, HOLD_DOWN)
-            avoided.append(" ".join(sorted(self.comparison.avoided)))
+            self.record = judge(self.record, found, self.now_s, HOLD_DOWN)
+            avoided.append(" ".join(sorted(self.record.avoided)))
         return avoided
 
 
@@ -33,10 +48,10 @@ def test_lossy_gateway_is_avoided_after_three_seconds_and_until_its_growing_hold
     router = Router()
     for hold_down_s in (10, 20, 40, 80):
         assert router.run(4, g1=losing(20), g2=CLEAN) == ["", "", "", "g1"]
-        assert router.comparison.avoided == {"g1": "it loses 20 %"}
+        assert router.record.reasons["g1"].why == "it loses 20 %"
         assert router.run(hold_down_s + 1, g1=CLEAN, g2=CLEAN) == ["g1"] * hold_down_s + [""]
     router.run(900, g1=CLEAN, g2=CLEAN)
-    assert router.comparison == NOTHING
+    assert router.record is NOTHING
 
 
 @pytest.mark.parametrize("interruption", [{"g1": losing(20)}, {}], ids=["more loss", "no report"])
@@ -50,7 +65,7 @@ def test_hold_down_starts_again(interruption):
 
 def test_cut_counts_at_once_and_so_does_any_loss_for_a_new_controller():
     assert Router().run(1, g1=CUT, g2=PathLoss(is_measured=False)) == ["g1"]
-    assert compare(None, {"g1": losing(20), "g2": CLEAN}, ["g2"], 0, HOLD_DOWN).avoided.keys() == {"g1"}
+    assert Router().run(1, is_new_controller=True, g1=losing(20), g2=CLEAN) == ["g1"]
 
 
 @pytest.mark.parametrize(
@@ -73,14 +88,18 @@ def test_other_gateway_must_be_clearly_better(own, other, is_avoided):
     assert Router().run(5, g1=own, g2=other)[-1] == ("g1" if is_avoided else "")
 
 
-def test_better_gateway_that_is_out_of_service_does_not_count():
-    assert set(Router().run(9, usable=["g1"], g1=losing(20), g2=CLEAN)) == {""}
+@pytest.mark.parametrize(
+    ("gateways", "percent", "avoided"),
+    [(Gateways(dead=G2), 20, ""), (Gateways(drained=G2), 9, ""), (Gateways(drained=G2), 10, "g1")],
+)
+def test_dead_gateway_is_never_better_and_a_drained_one_only_than_heavy_loss(gateways, percent, avoided):
+    assert Router().run(9, gateways, g1=losing(percent), g2=CLEAN)[-1] == avoided
 
 
 def test_gateway_that_is_first_to_see_a_shared_loss_end_is_not_better_for_a_while():
     router = Router()
     router.run(20, g1=losing(20), g2=losing(20))
-    assert router.run(18, g1=losing(20), g2=CLEAN) == [""] * 17 + ["g1"]
+    assert router.run(19, g1=losing(20), g2=CLEAN) == [""] * 18 + ["g1"]
 
 
 def test_gateway_in_hold_down_returns_at_once_when_the_other_one_gets_worse():
@@ -114,9 +133,20 @@ def test_loss_long_after_a_move_has_another_cause():
 
 
 @pytest.mark.parametrize(
-    ("failing", "lossy", "usable", "avoided"),
-    [("a", "b", "abc", "ab"), ("ac", "b", "ab", "bc"), ("a", "b", "b", "a")],
-    ids=["a third is left", "one is only in hold-down", "the lossy one is the last"],
+    ("fault", "loss", "avoided"),
+    [
+        (Fault.DEAD_NEXT_HOP, CUT, "g1"),
+        (Fault.DEAD_ROUTE, CUT, "g2"),
+        (Fault.DEAD_ROUTE, losing(5), "g1"),
+        (Fault.NONE, CUT, "g2"),
+    ],
 )
-def test_some_usable_gateway_is_never_avoided(failing, lossy, usable, avoided):
-    assert to_avoid(frozenset(failing), lossy, frozenset(usable)) == set(avoided)
+def test_checks_and_loss_have_one_scale_and_the_milder_gateway_stays_in_use(fault, loss, avoided):
+    assert Router().run(9, failing={"g1": fault}, g1=CLEAN, g2=loss)[-1] == avoided
+    assert Router().run(9, failing={"g1": fault}, g1=CLEAN, g2=loss, g3=CLEAN)[-1] == "g1 g2"
+
+
+def test_gateway_in_hold_down_after_a_failed_check_is_better_than_a_lossy_one():
+    router = Router()
+    assert router.run(1, failing={"g1": Fault.CUT_OFF}, g1=CLEAN, g2=CLEAN) == ["g1"]
+    assert router.run(4, g1=CLEAN, g2=losing(20)) == ["g1", "g1", "g1", "g2"]
