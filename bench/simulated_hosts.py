@@ -39,8 +39,8 @@ from ovenbird.controller.store.store import Store
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.conntrack import nat_sweep, security_group_sweep
-from ovenbird.host.gateways.planned_move import MoveRequests
-from ovenbird.host.workloads import attachments, migration, next_hops
+from ovenbird.host.gateways.forwarding.planned_move import MoveRequests
+from ovenbird.host.workloads import attachments, migration, next_hop_probes
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.declared_port import ObjectWatch
 from ovenbird.host.workloads.requests import MarkWatch
@@ -319,7 +319,7 @@ class SimulatedHost:
             requests.run(),
             SameHosts(cluster, host.name, client, layout).run(),
             Workloads(cluster, host.name, chassis, objects, layout).run(),
-            next_hops.WorkloadHops(chassis, objects, cluster.underlay_mtu).run(),
+            next_hop_probes.WorkloadHops(chassis, objects, cluster.underlay_mtu).run(),
             MoveRequests(host, Forwarding(), client).run(),
         ):
             group.create_task(task)
@@ -371,7 +371,7 @@ def _share_work(cluster: Cluster) -> None:
     SSLProtocol.max_size = 16 * 1024  # each connection allocates a buffer of this size
     vars(certificate_renewal)["parse_cluster"] = lambda _: SimpleNamespace(cluster=None)
     remotes._context = cache(remotes._context.__wrapped__)
-    reporter.STARTUP_S, next_hops.IDLE_S, attachments.CHECK_S = 0.0, 60.0, 60.0
+    reporter.STARTUP_S, next_hop_probes.IDLE_S, attachments.CHECK_S = 0.0, 60.0, 60.0
 
 
 async def run(directory: Path, count: int) -> None:

@@ -32,7 +32,7 @@ IN_LAB = {
     "GET /v1/operations/{id}",
     "POST /v1/operations/{id}/abort",
 }
-"""The endpoints that need agents, which tests/lab/cluster/test_api_contract.py calls."""
+"""The endpoints that need agents, which tests/lab/cluster/hosts/test_api_contract.py calls."""
 
 
 @cache

@@ -15,7 +15,7 @@ from ovenbird.host.replication.installer import History, Installer
 from ovenbird.host.replication.peer import Peer, Snapshot
 from ovenbird.host.wire.replication_protocol import Round, Update, decode, encode
 from ovenbird.plan.conntrack.entries import TCP, Ends, Entry
-from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.replication.entries import RouterPort, Selection
 
 ACTIVE, STANDBY = 2, 12

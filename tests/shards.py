@@ -89,25 +89,30 @@ def _kernel(name: str, paths: tuple[str, ...], *cases: str) -> Shard:
 
 _FEATURES = _files(
     "lab/cluster",
-    "address_conflicts announcements load_balancer_targets connectivity dns_boundary conntrack failover fragments"
-    " external_networks gateway_modes gateway_traffic guests host_filter ipv6 migration dns outgoing_nat path_mtu"
-    " ports qos routed_prefixes rule_protocols security_groups switch_restart trace virtual_ips",
+    "gateways/address_conflicts gateways/announcements gateways/failover gateways/gateway_modes"
+    " gateways/gateway_traffic hosts/host_filter hosts/switch_restart networks/dns networks/dns_boundary"
+    " networks/external_networks networks/fragments networks/ipv6 networks/outgoing_nat networks/path_mtu"
+    " networks/routed_prefixes status/connectivity status/trace workloads/conntrack workloads/guests"
+    " workloads/load_balancer_targets workloads/migration workloads/ports workloads/qos workloads/rule_protocols"
+    " workloads/security_groups workloads/virtual_ips",
 )
 _CLUSTER = _files(
     "lab/cluster",
-    "api_contract bundle central check encryption floods monitoring operations pause provider_networks routers"
-    " workloads_running shutdown status tunnels upgrade users vlans workloads",
+    "hosts/api_contract hosts/central hosts/encryption hosts/operations hosts/pause hosts/shutdown hosts/upgrade"
+    " hosts/users networks/floods networks/provider_networks networks/routers networks/tunnels networks/vlans"
+    " status/bundle status/check status/monitoring status/status workloads/workloads workloads/workloads_running",
 )
 _FAILOVER = _files(
     "lab/cluster",
-    "drills evidence gateway_health gateway_drain outside_changes gateway_return gateway_partition traffic_without_sb",
+    "gateways/evidence gateways/gateway_drain gateways/gateway_health gateways/gateway_partition"
+    " gateways/gateway_return gateways/outside_changes gateways/traffic_without_sb status/drills",
 )
 _GATEWAYS = _files(
     "lab",
     "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
     " gateways/pair workloads/load_balancers workloads/internal_load_balancers gateways/bgp status/status",
 )
-_FORWARDING = _files("lab/cluster", "gateway_forwarding")
+_FORWARDING = _files("lab/cluster", "gateways/gateway_forwarding")
 _MEMBERSHIP = _files("lab", "hosts/join")
 _SCALE = _files("lab", "hosts/many hosts/uninvolved")
 _FOREIGN = _files("lab", "gateways/foreign_drain gateways/other_systems databases/backup")
@@ -116,7 +121,9 @@ _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_r
 _DATABASES = _files(
     "lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker databases/outdated_copy"
 )
-_REPAIRS = _files("lab", "cluster/causes cluster/internals cluster/repairs databases/repairs hosts/failing_tasks")
+_REPAIRS = _files(
+    "lab", "cluster/status/causes cluster/hosts/internals cluster/hosts/repairs databases/repairs hosts/failing_tasks"
+)
 _LABS = _files(
     "lab",
     "hosts/agent hosts/cluster_file drill/faults drill/faults_daemons lab/faults lab/command lab/join lab/lifecycle"
@@ -130,8 +137,13 @@ _GUARANTEES = _files("lab", "drill/guarantees")
 _IDLE = _files("lab", "gateways/idle")
 _DRILLS = _files("lab", "drill/catalogue")
 _QUIET = ("tests/lab/cluster/", *_files("lab", "drill/drills drill/live drill/observed"))
-_FILTERING = "load_balancer_targets conntrack fragments qos rule_protocols security_groups"
-_ROUTING = "ipv6 outgoing_nat provider_networks routers vlans failover"
+_FILTERING = (
+    "networks/fragments workloads/conntrack workloads/load_balancer_targets workloads/qos"
+    " workloads/rule_protocols workloads/security_groups"
+)
+_ROUTING = (
+    "gateways/failover networks/ipv6 networks/outgoing_nat networks/provider_networks networks/routers networks/vlans"
+)
 """Failovers come last, because a gateway that has just returned keeps the guest busy."""
 _ROUTING_CASES = """
     test_failover.py snat floating_ip_translates distributed_floating_ip_leaves distributed_address load_balancer
@@ -195,7 +207,7 @@ OTHERS = (
     Shard(name="lab-databases", paths=_DATABASES),
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
-    Shard(name="lab-problems", paths=_files("lab/cluster", "one_problem")),
+    Shard(name="lab-problems", paths=_files("lab/cluster", "status/one_problem")),
     Shard(
         name="lab-active-active",
         paths=_files("lab", "gateways/active_active gateways/active_active_edits gateways/active_active_upgrade"),
@@ -258,8 +270,12 @@ OTHERS = (
     _kernel("bgp", _GUARANTEES, "[bgp-dedicated"),
     _kernel("ordinary", _ORDINARY, "[bgp-"),
     _kernel("limits", _EXHAUSTION, "untouched", "limit"),
-    _kernel("neighbors", _files("lab/cluster", "traffic_without_sb"), "neighbors"),
-    _kernel("workloads", _files("lab/cluster", "floods migration path_mtu vlans"), *_WORKLOAD_CASES.split()),
+    _kernel("neighbors", _files("lab/cluster", "gateways/traffic_without_sb"), "neighbors"),
+    _kernel(
+        "workloads",
+        _files("lab/cluster", "networks/floods networks/path_mtu networks/vlans workloads/migration"),
+        *_WORKLOAD_CASES.split(),
+    ),
     Shard(name="quiet", paths=_QUIET, is_quiet=True),
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-forwarding", paths=_DRILLS, cases=("[forwarding-",), is_quiet=True),

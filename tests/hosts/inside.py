@@ -25,12 +25,12 @@ CORE = (
     "tests/daemons/databases/test_listener_dscp.py",
     "tests/daemons/hosts/test_upgrade_ovn.py",
     "tests/daemons/chassis/test_switch_settings.py",
-    "tests/lab/cluster/test_announcements.py",
-    "tests/lab/cluster/test_failover.py::test_failover_when_vswitchd_is_killed",
-    "tests/lab/cluster/test_ipv6.py",
-    "tests/lab/cluster/test_dns.py",
-    "tests/lab/cluster/test_trace.py::test_trace_agrees_with_ping_for_each_pair",
-    "tests/lab/cluster/test_trace.py::test_trace_names_the_reason_for_a_drop",
+    "tests/lab/cluster/gateways/test_announcements.py",
+    "tests/lab/cluster/gateways/test_failover.py::test_failover_when_vswitchd_is_killed",
+    "tests/lab/cluster/networks/test_ipv6.py",
+    "tests/lab/cluster/networks/test_dns.py",
+    "tests/lab/cluster/status/test_trace.py::test_trace_agrees_with_ping_for_each_pair",
+    "tests/lab/cluster/status/test_trace.py::test_trace_names_the_reason_for_a_drop",
 )
 """The tests that depend most on the versions of OVN and Open vSwitch. They take less than four minutes."""
 _NSPAWN = (

@@ -14,7 +14,7 @@ from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
-from ovenbird.host.chassis.southbound import COPY_LEFT, COPY_TAKEN, RELAY_SAVED
+from ovenbird.host.chassis.southbound.source import COPY_LEFT, COPY_TAKEN, RELAY_SAVED
 from ovenbird.model.cluster import JOIN_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]

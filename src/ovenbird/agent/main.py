@@ -33,11 +33,11 @@ from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.controller_pause import apply_pauses
-from ovenbird.host.chassis.packet_filter import keep_packet_filter
-from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.chassis.vlan_bridges import move_vlans
-from ovenbird.host.tunnels.next_hops import keep_tunnel_neighbors
+from ovenbird.host.chassis.firewall.packet_filter import keep_packet_filter
+from ovenbird.host.chassis.ovn_controller.pause import apply_pauses
+from ovenbird.host.chassis.southbound.source import Southbound
+from ovenbird.host.chassis.vlans.bridges import move_vlans
+from ovenbird.host.tunnels.userspace_routes import keep_tunnel_neighbors
 from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
@@ -56,9 +56,9 @@ if TYPE_CHECKING:
     from ovenbird.agent.sections import Section
     from ovenbird.controller.service import ControllerService
     from ovenbird.host.bgp.bird import Bird
-    from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
-    from ovenbird.host.gateways.health import GatewayHealthChecks
-    from ovenbird.host.gateways.next_hops import NextHopConfirmation
+    from ovenbird.host.gateways.announcing.confirmation import NextHopConfirmation
+    from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
+    from ovenbird.host.gateways.probes.cpu_pressure import CpuPressureMonitor
     from ovenbird.host.workloads.declared_port import ObjectWatch
     from ovenbird.host.workloads.requests import MarkWatch
     from ovenbird.model.reports.facts import HostFacts
@@ -378,12 +378,12 @@ class Agent:
         if self.chassis is None:
             return []
         from ovenbird.agent.tasks.chassis import drift_section, follow_changes, tunnel_section, workload_section
-        from ovenbird.host.chassis.neighbors import learn_neighbors
+        from ovenbird.host.chassis.southbound.neighbors import learn_neighbors
 
         self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
         if Role.GATEWAY not in self._host.roles:
-            from ovenbird.host.gateways.planned_move import MoveRequests
+            from ovenbird.host.gateways.forwarding.planned_move import MoveRequests
 
             self._add("handover", MoveRequests(self._host, self.chassis.forwarding, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
@@ -413,7 +413,7 @@ class Agent:
         """Measure CPU pressure on a chassis, because the BFD timers depend on it."""
         if self.chassis is None:
             return None
-        from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
+        from ovenbird.host.gateways.probes.cpu_pressure import CpuPressureMonitor
 
         is_relaxed = self._host.is_compute_only and self._cluster.bfd.detect_ms >= Timers.NORMAL.bfd.detect_ms
         cpu_pressure = CpuPressureMonitor(self.chassis, is_relaxed=is_relaxed)
@@ -437,7 +437,7 @@ class Agent:
         """Run the gateway health checks, which detect failures that BFD cannot."""
         if self.chassis is None or Role.GATEWAY not in self._host.roles:
             return None
-        from ovenbird.host.gateways.health import GatewayHealthChecks
+        from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
 
         gateway_health = GatewayHealthChecks(self._host, self.chassis, self._layout, client, bird)
         self._add("gateway-health", gateway_health.run)
@@ -476,7 +476,11 @@ class Agent:
 
 
 def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
-    names = ["ovenbird.agent.status.facts", "ovenbird.agent.status.reporter", "ovenbird.host.chassis.neighbors"]
+    names = [
+        "ovenbird.agent.status.facts",
+        "ovenbird.agent.status.reporter",
+        "ovenbird.host.chassis.southbound.neighbors",
+    ]
     names.append("ovenbird.agent.tasks.chassis")
     if encrypted:
         names.append("ovenbird.agent.access.certificates")

@@ -186,7 +186,7 @@ class Timers(Enum):
 
     @property
     def bfd(self) -> Bfd:
-        """The BFD timers to use while no host is too busy to meet them (`ovenbird.plan.gateways.bfd`)."""
+        """The BFD timers to use while no host is too busy to meet them (`ovenbird.plan.gateways.bfd_timers`)."""
         interval_ms = {Timers.CONSERVATIVE: 500, Timers.NORMAL: 200, Timers.FAST: 50}[self]
         return Bfd(min_rx_ms=interval_ms, min_tx_ms=interval_ms)
 

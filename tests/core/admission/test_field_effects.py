@@ -23,7 +23,7 @@ from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
-from ovenbird.plan.gateway_host.ip_targets import ip_targets
+from ovenbird.plan.gateway_host.probes.ip_targets import ip_targets
 from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty

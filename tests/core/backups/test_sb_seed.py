@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY, seed_rows
-from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.gateways.order.assignment import schedule
+from ovenbird.plan.gateways.requirements import RouterNeed
 from ovenbird.plan.objects.rows import Gateway, Placement
 
 

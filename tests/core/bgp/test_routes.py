@@ -9,8 +9,8 @@ from ovenbird.model.cluster import Bfd, Bgp, Neighbor
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Router
 from ovenbird.plan.bgp.bird import Session, configuration, ended_by_bfd, read_sessions, uplink_finding
 from ovenbird.plan.bgp.routes import AdvertisedRoute, RoutedNetwork, advertised_routes, changes, routed_networks, rules
-from ovenbird.plan.gateway_host.announcing import Announcement
-from ovenbird.plan.gateways.health import State
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
+from ovenbird.plan.gateways.health.checks import State
 
 NET = RoutedNetwork(
     name="net",

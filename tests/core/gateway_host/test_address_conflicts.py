@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from ovenbird.host.wire.arp_probe import Target, reply, request
 from ovenbird.model.reports.address_conflicts import AddressConflict
-from ovenbird.plan.gateway_host.address_conflicts import (
+from ovenbird.plan.gateway_host.announcing.address_conflicts import (
     MAX_SUSPECTS,
     PER_ROUND,
     UNSPECIFIED,
@@ -20,7 +20,7 @@ from ovenbird.plan.gateway_host.address_conflicts import (
     Probe,
     control_addresses,
 )
-from ovenbird.plan.gateway_host.announcing import RECENT_S, Announcement, Ingress, Owner
+from ovenbird.plan.gateway_host.announcing.schedule import RECENT_S, Announcement, Ingress, Owner
 
 MAC, FLOATING_MAC, FOREIGN, PROXY = (f"0a:00:00:00:00:0{number}" for number in range(1, 5))
 ADDRESS = "172.16.0.1"

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from ovenbird.host.wire.icmpv6 import frame
 from ovenbird.host.wire.openflow import Change, flow_changes
-from ovenbird.plan.gateway_host.announcing import (
+from ovenbird.plan.gateway_host.announcing.schedule import (
     OFFSETS_S,
     RECENT_S,
     REFRESH_S,

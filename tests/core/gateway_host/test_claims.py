@@ -2,7 +2,7 @@
 
 import pytest
 
-from ovenbird.plan.gateway_host.claims import Claims, served_without_claim
+from ovenbird.plan.gateway_host.forwarding.claims import Claims, served_without_claim
 
 CLAIMS = Claims(unclaimed=frozenset({"released", "not served"}), taken={"moved": "g2", "partitioned": "g3"})
 SERVED = frozenset({"own", "released", "moved", "partitioned"})

@@ -10,12 +10,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step
-from ovenbird.plan.gateway_host import pair
-from ovenbird.plan.gateway_host.announcing import Announcement
-from ovenbird.plan.gateway_host.forwarding import Decision, Rules, Snapshot, State, Tunnels, can_take_over, decide
-from ovenbird.plan.gateway_host.gate import Startup
-from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateway_host.yielding import RECONNECT_S, Duty, Offer, Uplinks
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
+from ovenbird.plan.gateway_host.forwarding import pair
+from ovenbird.plan.gateway_host.forwarding.decision import (
+    Decision,
+    Rules,
+    Snapshot,
+    State,
+    Tunnels,
+    can_take_over,
+    decide,
+)
+from ovenbird.plan.gateway_host.forwarding.gate import Startup
+from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
+from ovenbird.plan.gateway_host.forwarding.yielding import RECONNECT_S, Duty, Offer, Uplinks
 
 G2 = frozenset({"g2"})
 ROUTER = Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "192.0.2.1")

@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.model.objects.kinds import ExternalNetwork
-from ovenbird.plan.gateway_host.announcing import Announcement, Ingress, Owner
-from ovenbird.plan.gateway_host.ip_probing import IpProber, Subject, latest_sources
-from ovenbird.plan.gateway_host.ip_targets import ip_targets, sources_of
-from ovenbird.plan.gateway_host.peers import IpNews
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement, Ingress, Owner
+from ovenbird.plan.gateway_host.probes.ip import IpProber, Subject, latest_sources
+from ovenbird.plan.gateway_host.probes.ip_targets import ip_targets, sources_of
+from ovenbird.plan.gateway_host.probes.messages import IpNews
 
 PUBLIC = {"physnet": "ext", "cidr": "192.0.2.0/24", "gateway": "192.0.2.254"}
 DUAL_STACK = {**PUBLIC, "cidr6": "2001:db8::/64", "gateway6": "fe80::1"}

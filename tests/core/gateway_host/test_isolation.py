@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.gateway_host.isolation import (
+from ovenbird.plan.gateway_host.forwarding.isolation import (
     ALONE_S,
     FAILS_S,
     HEARD_S,

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from ovenbird.model.reports.loss import NO_LOSS, Loss
-from ovenbird.plan.gateway_host.loss import LossWindow, TunnelSampler
+from ovenbird.plan.gateway_host.probes.loss import LossWindow, TunnelSampler
 
 
 def rates(losses, sent=20):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ovenbird.plan.diagnosis.upstream_faults import aging_findings
-from ovenbird.plan.gateway_host.neighbors import GONE_S, Neighbor, NeighborChecks
-from ovenbird.plan.gateway_host.probed_hop import Subject
-from ovenbird.plan.gateway_host.probing import Prober
+from ovenbird.plan.gateway_host.probes.arp import Prober
+from ovenbird.plan.gateway_host.probes.mac_bindings import GONE_S, Neighbor, NeighborChecks
+from ovenbird.plan.gateway_host.probes.probed_hop import Subject
 
 OLD, NEW = "02:00:00:00:00:01", "02:00:00:00:00:02"
 SERVER = Neighbor(vlan=0, address="172.16.0.60", mac=OLD)

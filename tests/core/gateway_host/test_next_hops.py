@@ -8,8 +8,8 @@ from ovenbird.host.wire.arp_probe import Target, reply
 from ovenbird.host.wire.icmpv6 import next_hop_request
 from ovenbird.model.lenient_json import to_json
 from ovenbird.model.reports.facts import AnnouncementsReport, ClaimReport, ClaimState
-from ovenbird.plan.gateway_host.announcing import LATE_OFFSETS_S, OFFSETS_S, Announcement, Schedule
-from ovenbird.plan.gateway_host.next_hops import LOST_S, REPLY_TIMEOUT_S, REPORT_FOR_S, Claims, Upstream
+from ovenbird.plan.gateway_host.announcing.confirmation import LOST_S, REPLY_TIMEOUT_S, REPORT_FOR_S, Claims, Upstream
+from ovenbird.plan.gateway_host.announcing.schedule import LATE_OFFSETS_S, OFFSETS_S, Announcement, Schedule
 
 MAC, OTHER, HOP = "0a:00:00:00:00:01", "0a:00:00:00:00:02", "02:00:00:00:00:fe"
 UPSTREAM = Upstream(physnet="ext", vlan=7, address="172.16.0.254", cidr="172.16.0.0/24", mac=HOP)

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from ovenbird.plan.gateway_host.announcing import REANNOUNCE_OFFSETS_S, Announcement, Schedule
+from ovenbird.plan.gateway_host.announcing.pacing import Pacer, mac_alone
+from ovenbird.plan.gateway_host.announcing.schedule import REANNOUNCE_OFFSETS_S, Announcement, Schedule
 from ovenbird.plan.gateway_host.budget import Bucket, Shares, shares
-from ovenbird.plan.gateway_host.pacing import Pacer, mac_alone
 
 NEW = Announcement("ln", "ext", 0, "0a:00:00:00:00:00", "2001:db8::1")
 """On the first router of `addresses`."""

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.gateway_host.pair import MAX_MISSED, PairState, Phase, Round, next_state
+from ovenbird.plan.gateway_host.forwarding.pair import MAX_MISSED, PairState, Phase, Round, next_state
 
 WELL = Round(peer="g2", sessions={"g2": True}, answered={"ext": True}, has_uplinks=True, detect_ms=600)
 UNHEARD = replace(WELL, answered={"ext": False})

@@ -6,13 +6,13 @@ from zlib import crc32
 
 import pytest
 
-from ovenbird.host.workloads import next_hops as workloads
+from ovenbird.host.workloads import next_hop_probes as workloads
 from ovenbird.host.workloads import upstream
 from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
-from ovenbird.plan.gateway_host.peers import Experience
-from ovenbird.plan.gateway_host.probed_hop import Subject
-from ovenbird.plan.gateway_host.probing import Prober
+from ovenbird.plan.gateway_host.probes.arp import Prober
+from ovenbird.plan.gateway_host.probes.messages import Experience
+from ovenbird.plan.gateway_host.probes.probed_hop import Subject
 
 MAC = "02:00:00:00:00:01"
 

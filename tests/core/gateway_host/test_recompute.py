@@ -1,6 +1,6 @@
 """A chassis' HA chassis group memberships, according to SB."""
 
-from ovenbird.host.gateways.recompute import groups_of
+from ovenbird.host.gateways.forwarding.recompute import groups_of
 
 TABLES = {
     "Chassis": {"c1": {"name": "g1"}, "c2": {"name": "g2"}},

@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from ovenbird.plan.gateway_host import yielding
-from ovenbird.plan.gateway_host.yielding import RECONNECT_S, Bound, Duty, Offer, Uplinks, Yield
+from ovenbird.plan.gateway_host.forwarding import yielding
+from ovenbird.plan.gateway_host.forwarding.yielding import RECONNECT_S, Bound, Duty, Offer, Uplinks, Yield
 
 EXT, NOTHING = frozenset({"ext"}), frozenset()
 DUTY, OFFER = Duty(port="r", physnet="ext", standbys=frozenset({"g2", "g3"})), Offer(physnets=EXT, request=5)

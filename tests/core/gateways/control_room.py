@@ -15,17 +15,19 @@ from ovenbird.model.reports.facts import (
     HostFacts,
     State,
 )
-from ovenbird.plan.gateways import decision, health, waiting_moves
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.foreign_lists import ForeignPort, GatewayList, Member, applied
+from ovenbird.plan.gateways import decision
+from ovenbird.plan.gateways.foreign.lists import ForeignPort, GatewayList, Member, applied
+from ovenbird.plan.gateways.order import waiting_moves
 from ovenbird.plan.gateways.ports import read_ports
+from ovenbird.plan.gateways.requirements import NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 from ovenbird.plan.gateways.snapshot import Report, Request, Snapshot
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import Placement
 
-NEXT_HOP = f"{health.NEXT_HOP}public"
+NEXT_HOP = f"{NEXT_HOP}public"
 PUBLIC = declared("public", ExternalNetwork(physnet="ext", cidr="192.0.2.0/24", gateway="192.0.2.254"))
-RUNNING = {name: DaemonReport(pid=1, alive=True) for name in (health.OVS_VSWITCHD, health.OVN_CONTROLLER)}
+RUNNING = {name: DaemonReport(pid=1, alive=True) for name in (OVS_VSWITCHD, OVN_CONTROLLER)}
 
 
 def cluster_of(gateways, computes, **settings):
@@ -168,7 +170,7 @@ class ControlRoom:
         bfd = tuple(BfdReport(chassis=peer, state="down" if peer in self.off else "up") for peer in peers)
         facts = HostFacts(daemons=RUNNING, controller=CONNECTED, bfd=bfd)
         if name in self.gateways:
-            checks = dict.fromkeys((health.UPLINK, NEXT_HOP, health.OVN_CONTROLLER), CheckResult(State.OK))
+            checks = dict.fromkeys((UPLINK, NEXT_HOP, OVN_CONTROLLER), CheckResult(State.OK))
             checks |= dict.fromkeys(self.failing[name], CheckResult(State.BAD, "it fails"))
             facts = replace(facts, fitness=GatewayHealthReport(physnets={"ext": checks}))
         return replace(facts, **self.facts[name])

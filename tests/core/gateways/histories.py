@@ -17,7 +17,7 @@ from tests.core.gateways.simulation import COMPUTES, FOREIGN, Faults, Router, Si
 
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
-from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateways.values import Cause
 
 SEEDS = int(os.environ.get("OVENBIRD_SEEDS", "12"))
 seeded = pytest.mark.parametrize("seed", range(math.ceil(SEEDS / 50)))

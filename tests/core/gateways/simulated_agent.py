@@ -5,19 +5,21 @@ from dataclasses import replace
 from tests.core.gateways.control_room import NEXT_HOP
 
 from ovenbird.host.wire.arp_probe import Target
-from ovenbird.host.wire.next_hops import finding_of
+from ovenbird.host.wire.arp_prober import finding_of
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.plan.chassis import southbound_path as sb
-from ovenbird.plan.gateway_host import forwarding, ip_probing, pair, peers
-from ovenbird.plan.gateway_host.forwarding import Tunnels
-from ovenbird.plan.gateway_host.gate import Startup
-from ovenbird.plan.gateway_host.loss import BURST, InboundLoss, TunnelSampler
-from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateway_host.probed_hop import Subject
-from ovenbird.plan.gateway_host.probing import DOUBT_MISSES, Prober
-from ovenbird.plan.gateway_host.yielding import Duty, Uplinks
-from ovenbird.plan.gateways import health
+from ovenbird.plan.gateway_host.forwarding import decision, pair
+from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
+from ovenbird.plan.gateway_host.forwarding.gate import Startup
+from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
+from ovenbird.plan.gateway_host.forwarding.yielding import Duty, Uplinks
+from ovenbird.plan.gateway_host.probes import ip, messages
+from ovenbird.plan.gateway_host.probes.arp import DOUBT_MISSES, Prober
+from ovenbird.plan.gateway_host.probes.loss import BURST, InboundLoss, TunnelSampler
+from ovenbird.plan.gateway_host.probes.probed_hop import Subject
+from ovenbird.plan.gateways.health import checks
+from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, UPLINK
 
 FLOWS_S = 2.0
 """How long ovn-controller needs to install its flows after a boot."""
@@ -39,15 +41,15 @@ class Agent:
                 process="new", has_links=True, is_spare=not site.has_workloads(name), gateways=self.others
             )
         known = frozenset(site.addresses.values())
-        self.state = forwarding.State(seen=forwarding.Snapshot(gateways=self.others, known=known, startup=startup))
-        self.decision = forwarding.Decision(tunnels=Tunnels.CLOSED if is_booting else Tunnels.OPEN)
+        self.state = decision.State(seen=decision.Snapshot(gateways=self.others, known=known, startup=startup))
+        self.decision = decision.Decision(tunnels=Tunnels.CLOSED if is_booting else Tunnels.OPEN)
         self.path = sb.Path.MEMBERS
         self.prober = Prober(10)
         self.prober.set_subjects({hop: Subject(target=hop) for hop in site.hops})
         self.sampler = TunnelSampler()
         self.inbound = InboundLoss()
         self.replies = []
-        self.ip_prober = ip_probing.IpProber("ext")
+        self.ip_prober = ip.IpProber("ext")
         self.ip_replies, self.sources, self.reached_s = set(), (), site.now_s
         self.ping_s = 0
         self.heard = {}
@@ -60,13 +62,15 @@ class Agent:
 
     @property
     def messages(self):
-        return {peer: message for peer, (message, at_s) in self.heard.items() if self.site.now_s - at_s < peers.VALID_S}
+        return {
+            peer: message for peer, (message, at_s) in self.heard.items() if self.site.now_s - at_s < messages.VALID_S
+        }
 
     @property
     def report(self):
         controller = BAD if self.name in self.site.faults.no_ovn_controller else OK
         return GatewayHealthReport(
-            host={health.OVN_CONTROLLER: controller},
+            host={OVN_CONTROLLER: controller},
             physnets={"ext": self.checks},
             loss=self.loss,
             ip_paths=self.ip_prober.results,
@@ -84,11 +88,11 @@ class Agent:
     def step(self):
         now_s = self.site.now_s
         if now_s >= self.sample_s:
-            self.sample_s = now_s + peers.ROUND_S - 0.01
+            self.sample_s = now_s + messages.ROUND_S - 0.01
             self.told = None
             self._sample_loss()
         if now_s >= self.ping_s:
-            self.ping_s = now_s + ip_probing.ROUND_S + self.site.ip_random.uniform(-1, 1) * ip_probing.JITTER_S
+            self.ping_s = now_s + ip.ROUND_S + self.site.ip_random.uniform(-1, 1) * ip.JITTER_S
             self._probe_ip_paths()
         if now_s >= self.probe_s:
             self._probe_next_hops()
@@ -105,7 +109,7 @@ class Agent:
             site.arp_s[self.name].append(site.now_s)
             if site.answers_arp(self.name, probe.name):
                 site.later(site.faults.arp_delay_s, lambda hop=probe.name: self.replies.extend([(hop, "mac")] * 2))
-        self.checks = {health.UPLINK: BAD if self.name in site.faults.no_carrier else OK}
+        self.checks = {UPLINK: BAD if self.name in site.faults.no_carrier else OK}
         for name, hop in prober.hops.items():
             result = finding_of(Target(name), prober.state_of(hop), hop.missed)
             if result.state is State.OK and prober.is_doubtful(hop):
@@ -115,13 +119,13 @@ class Agent:
     def _probe_ip_paths(self):
         site, prober = self.site, self.ip_prober
         served = [router for router, address in site.addresses.items() if address in self.decision.answering]
-        self.sources = ip_probing.latest_sources(self.sources, served)
+        self.sources = ip.latest_sources(self.sources, served)
         arrives = site.faults.ip_in.get(self.name, 0) < 1 and site.faults.ip_out.get(self.name, 0) < 1
         has_clients = not site.faults.is_idle and set(served).difference(site.faults.blocked_routers)
         self.reached_s = site.now_s if arrives else self.reached_s
         is_retransmitting = site.faults.ip_in.get(self.name, 0) < 1 and site.now_s - self.reached_s < RETRANSMIT_S
         next_hop = self.checks.get(NEXT_HOP, BAD)
-        subject = ip_probing.Subject(
+        subject = ip.Subject(
             targets=("192.0.2.254",),
             sources=self.sources,
             can_probe=self.decision.may_probe and next_hop.state is State.OK and not next_hop.missed_probes,
@@ -153,10 +157,10 @@ class Agent:
 
     def _tell_peers(self):
         site, seen = self.site, self.state.seen
-        can_serve = health.is_connected(self.checks) and forwarding.can_take_over(seen, self.decision)
-        message = peers.Message(
+        can_serve = checks.is_connected(self.checks) and decision.can_take_over(seen, self.decision)
+        message = messages.Message(
             probes={"ext": self.prober.experience},
-            ip_paths={"ext": peers.IpNews(is_blocked=self.ip_prober.news(site.now_s).is_blocked)},
+            ip_paths={"ext": messages.IpNews(is_blocked=self.ip_prober.news(site.now_s).is_blocked)},
             lossy_hosts=self.sampler.lossy,
             request=seen.uplinks.request,
             can_serve=("ext",) if can_serve else (),
@@ -182,7 +186,7 @@ class Agent:
         self.path = PATH_AFTER.get(self.decision.southbound, self.path)
         reads_claims = has_failed or self.decision.rules.suppressed
         claimed_elsewhere = (router for router in served if reads_claims and site.claims[router] not in (name, None))
-        seen = forwarding.Snapshot(
+        seen = decision.Snapshot(
             gateways=self.others,
             sessions=site.chassis[name].bfd,
             startup=self._startup(),
@@ -203,7 +207,7 @@ class Agent:
         if seen != self.state.seen or self._has_timers(seen):
             site.note_snapshot(seen)
             before = self.decision
-            self.state, self.decision = forwarding.decide(self.state, seen, site.now_s)
+            self.state, self.decision = decision.decide(self.state, seen, site.now_s)
             if self.decision != before:
                 site.note_change()
 
@@ -237,13 +241,13 @@ class Agent:
         self.peer_probe_s = site.now_s + pair.PROBE_INTERVAL_MS / 1000 - 0.01
         (peer,) = self.others
         has_answer = self.decision.probes_peer and site.draw(site.uplink(self.name) * site.uplink(peer))
-        has_uplinks = bool(health.is_connected(self.checks))
+        has_uplinks = bool(checks.is_connected(self.checks))
         return pair.Round(peer=peer, answered={"ext": bool(has_answer)}, has_uplinks=has_uplinks, detect_ms=600)
 
     def _uplinks(self):
         site, before = self.site, self.state.seen.uplinks
         chassis = site.chassis[self.name]
-        dead = frozenset({"ext"} if health.is_connected(self.checks) is False else ())
+        dead = frozenset({"ext"} if checks.is_connected(self.checks) is False else ())
         blocked = frozenset({"ext"} if self.ip_prober.is_blocked else ())
         is_new = dead - before.dead or blocked - before.blocked
         uplinks = Uplinks(dead=dead, blocked=blocked, request=next(site.numbers) if is_new else before.request)

@@ -1,8 +1,8 @@
 """Gateways, compute hosts, routers and the active controller, on a virtual clock.
 
 Every decision is made by the real functions: `plan.gateways.decision` for the controller, and
-`plan.gateway_host.forwarding` for each agent. The network, BFD, ovn-controller and the sequence of a planned move are
-models, so the lab tests remain the proof with packets. The clock jumps ahead while nothing is happening.
+`plan.gateway_host.forwarding.decision` for each agent. The network, BFD, ovn-controller and the sequence of a planned
+move are models, so the lab tests remain the proof with packets. The clock jumps ahead while nothing is happening.
 """
 
 import heapq
@@ -31,13 +31,15 @@ from ovenbird.model.reports.facts import CONNECTED, BfdReport, DaemonReport, Hos
 from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.chassis.southbound_path import Path
-from ovenbird.plan.gateway_host.announcing import Announcement
-from ovenbird.plan.gateway_host.forwarding import Tunnels
-from ovenbird.plan.gateway_host.planned_move import Requests
-from ovenbird.plan.gateways import decision, health, waiting_moves
-from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
+from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
+from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
+from ovenbird.plan.gateways import decision
+from ovenbird.plan.gateways.order import waiting_moves
 from ovenbird.plan.gateways.ports import read_ports
+from ovenbird.plan.gateways.requirements import OVN_CONTROLLER
 from ovenbird.plan.gateways.snapshot import Report, Request, Snapshot
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import Placement
 
@@ -243,7 +245,7 @@ class Site:
         self.faults = Faults()
         self.gateways = tuple(f"g{number + 1}" for number in range(gateways))
         self.routers = routers or {"r": Router()}
-        self.hops = [*(f"{health.NEXT_HOP}other{number:02}" for number in range(hops - 1)), NEXT_HOP]
+        self.hops = [*(f"next hop of other{number:02}" for number in range(hops - 1)), NEXT_HOP]
         self.addresses = {name: Announcement("ln", "ext", 0, f"mac of {name}", name) for name in self.routers}
         computes = [host for host in COMPUTES if self.has_workloads(host)]
         self.chassis = {name: Chassis(name) for name in (*self.gateways, *computes)}
@@ -596,7 +598,7 @@ class Site:
         tunnels = TunnelsReport(answers=True, faults=tuple(TunnelFault(peer=peer) for peer in unreached))
         facts = HostFacts(bfd=bfd, tunnels=tunnels, daemons=RUNNING, controller=CONNECTED)
         if host in self.faults.no_ovn_controller:
-            daemons = {**RUNNING, health.OVN_CONTROLLER: DaemonReport(pid=0, alive=False)}
+            daemons = {**RUNNING, OVN_CONTROLLER: DaemonReport(pid=0, alive=False)}
             facts = replace(facts, daemons=daemons, controller="unknown")
         if agent := self.agents.get(host):
             southbound = SouthboundReport(failed_peer=agent.decision.failed_peer)

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.model.reports.loss import Loss
-from ovenbird.plan.gateways.avoidance import NOTHING, judge
-from ovenbird.plan.gateways.evidence import Evidence, Finding
-from ovenbird.plan.gateways.failback import Fault, Gateways
+from ovenbird.plan.gateways.health.avoidance import NOTHING, judge
+from ovenbird.plan.gateways.health.evidence import Evidence, Finding
+from ovenbird.plan.gateways.health.loss import LOSS, PathLoss, evidence
 from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.path_loss import LOSS, PathLoss, evidence
+from ovenbird.plan.gateways.values import Fault, Gateways
 
 HOLD_DOWN = HoldDown(first_s=10, longest_s=600)
 NAMES, EXT, ALL_UP = ("g1", "g2", "g3"), frozenset({"ext"}), Gateways()

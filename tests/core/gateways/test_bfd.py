@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Bfd, Cluster, Timers
 from ovenbird.model.reports.sections import CpuPressureReport, Flap
-from ovenbird.plan.gateways.bfd import WAITS_MS, bfd_timers, step_towards, wait_class, warnings
+from ovenbird.plan.gateways.bfd_timers import WAITS_MS, bfd_timers, step_towards, wait_class, warnings
 
 FAST = Cluster(name="c", hosts=(), timers=Timers.FAST)
 NOW_S = 1_000_000.0

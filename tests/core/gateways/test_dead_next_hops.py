@@ -10,7 +10,11 @@ from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, SAMPLE, VM2
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.objects.kinds import Declared, Route, RouterGateways
-from ovenbird.plan.gateways.dead_next_hops import (
+from ovenbird.plan.gateways.health.checks import State
+from ovenbird.plan.gateways.hysteresis import HoldDown
+from ovenbird.plan.gateways.ports import read_ports
+from ovenbird.plan.gateways.requirements import Requirements
+from ovenbird.plan.gateways.routes.ecmp import (
     alternatives,
     evaluate,
     installed,
@@ -18,10 +22,7 @@ from ovenbird.plan.gateways.dead_next_hops import (
     workload_hops,
     workload_state,
 )
-from ovenbird.plan.gateways.health import Requirements, State
-from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.next_hops import hops_to_probe, shared_vias
-from ovenbird.plan.gateways.ports import read_ports
+from ovenbird.plan.gateways.routes.next_hops import hops_to_probe, shared_vias
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import UNREACHABLE_HOPS_KEY

@@ -15,12 +15,13 @@ from ovenbird.model.objects.kinds import Key, Route
 from ovenbird.model.reports.facts import BfdReport, CheckResult, GatewayHealthReport, SouthboundReport, State
 from ovenbird.model.reports.loss import Loss, LossReport
 from ovenbird.plan.gateways.decision import HealthChanged, PairChanged, RouteChanged
-from ovenbird.plan.gateways.failback import PENDING_S, Cause
-from ovenbird.plan.gateways.foreign_states import MAX_OVERWRITES
-from ovenbird.plan.gateways.health import OVN_CONTROLLER, UPLINK
-from ovenbird.plan.gateways.orders import RESTORE_WAIT_S
-from ovenbird.plan.gateways.partition import PairFault
-from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.foreign.states import MAX_OVERWRITES
+from ovenbird.plan.gateways.health.partition import PairFault
+from ovenbird.plan.gateways.order.orders import RESTORE_WAIT_S
+from ovenbird.plan.gateways.order.priorities import PENDING_S
+from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, UPLINK
+from ovenbird.plan.gateways.values import Cause
 
 TWO, THREE = ("g1", "g2"), ("g1", "g2", "g3")
 both_kinds = pytest.mark.parametrize("kind", ["declared", "foreign"])

@@ -10,12 +10,12 @@ from ovenbird.model.cluster import Cluster, Timers
 from ovenbird.model.reports.facts import BfdReport, CheckResult, DaemonReport, GatewayHealthReport, State
 from ovenbird.model.reports.loss import Loss, LossReport
 from ovenbird.model.reports.sections import CpuPressureReport, Flap, TunnelsReport
-from ovenbird.plan.gateways import bfd, snapshot
+from ovenbird.plan.gateways import bfd_timers, snapshot
 from ovenbird.plan.gateways.decision import PairChanged
-from ovenbird.plan.gateways.failback import Cause, Fault
-from ovenbird.plan.gateways.health import has_failed_check, is_connected
-from ovenbird.plan.gateways.partition import PairFault
-from ovenbird.plan.gateways.readiness import Readiness
+from ovenbird.plan.gateways.health.checks import has_failed_check, is_connected
+from ovenbird.plan.gateways.health.partition import PairFault
+from ovenbird.plan.gateways.health.readiness import Readiness
+from ovenbird.plan.gateways.values import Cause, Fault
 from ovenbird.plan.objects.rows import Gateway
 
 OK, BAD, UNKNOWN = CheckResult(State.OK), CheckResult(State.BAD), CheckResult()
@@ -219,7 +219,7 @@ SLOWED = "BFD detects a gateway failure after 300 ms instead of 150 ms: "
 def test_warnings_about_bfd_name_the_host_the_peers_and_the_worst_delay(late, slowed_because, flapped_because):
     flaps = Flap(peer="n1", at_s=400, waited_ms=75), Flap(peer="n2", at_s=999, **late)
     pressures = {"g1": CpuPressureReport(), "g2": CpuPressureReport(flaps=flaps)}
-    assert list(bfd.warnings(Cluster(name="c", hosts=(), timers=Timers.FAST), pressures, 1000)) == [
+    assert list(bfd_timers.warnings(Cluster(name="c", hosts=(), timers=Timers.FAST), pressures, 1000)) == [
         ("g2", SLOWED + slowed_because),
         ("g2", f"BFD between g2 and n1, n2 flapped 2 times while {flapped_because}"),
     ]

@@ -10,21 +10,18 @@ from hypothesis import strategies as st
 
 from ovenbird.model.errors import Refused
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
-from ovenbird.plan.gateways.failback import (
+from ovenbird.plan.gateways.health.readiness import BEHIND_S, GatewayFacts, ReadinessState, advance, evaluate_readiness
+from ovenbird.plan.gateways.order.priorities import (
     ADOPT_EVERY_S,
     NEW_ORDER_S,
     PENDING_S,
-    Cause,
-    Failback,
     FailbackState,
-    Gateways,
-    RouterState,
     decide,
     merge_group,
 )
-from ovenbird.plan.gateways.moves import drain_moves, rebalancing, single_move, undrain_moves
-from ovenbird.plan.gateways.readiness import BEHIND_S, GatewayFacts, ReadinessState, advance, evaluate_readiness
-from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
+from ovenbird.plan.gateways.order.rebalance import Assignment, Move, rebalance
+from ovenbird.plan.gateways.order.requests import drain_moves, rebalancing, single_move, undrain_moves
+from ovenbird.plan.gateways.values import Cause, Failback, Gateways, RouterState
 
 NAMES = ("g1", "g2", "g3")
 R1 = RouterState(name="r1", order=NAMES, eligible=frozenset(NAMES), preferred="g1", active="g1", delay_s=60)

@@ -8,8 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.gateways.failback import Gateways
-from ovenbird.plan.gateways.foreign_lists import (
+from ovenbird.plan.gateways.foreign.lists import (
     TABLES,
     GatewayList,
     Member,
@@ -19,8 +18,8 @@ from ovenbird.plan.gateways.foreign_lists import (
     network_group_edits,
     unlinked_group_edits,
 )
-from ovenbird.plan.gateways.foreign_states import MAX_OVERWRITES, OVERWRITES_WITHIN_S, Dispute
-from ovenbird.plan.gateways.placement import MAX_PRIORITY
+from ovenbird.plan.gateways.foreign.states import MAX_OVERWRITES, OVERWRITES_WITHIN_S, Dispute
+from ovenbird.plan.gateways.values import MAX_PRIORITY, Gateways
 
 HOSTS = ("g1", "g2", "g3", "g4")
 PRIORITIES = st.lists(

@@ -9,17 +9,10 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.facts import CheckResult, State
-from ovenbird.plan.gateways.avoidance import NOTHING, judge
-from ovenbird.plan.gateways.health import (
-    OVN_CONTROLLER,
-    UPLINK,
-    Measurements,
-    Requirements,
-    corroborated,
-    evidence,
-    failed_checks,
-)
+from ovenbird.plan.gateways.health.avoidance import NOTHING, judge
+from ovenbird.plan.gateways.health.checks import Measurements, corroborated, evidence, failed_checks
 from ovenbird.plan.gateways.hysteresis import HoldDown
+from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, UPLINK, Requirements
 
 OK, BAD, UNKNOWN = CheckResult(State.OK), CheckResult(State.BAD, "evidence"), CheckResult(State.UNKNOWN)
 HOP = "next hop of public"

@@ -10,8 +10,8 @@ import pytest
 
 from ovenbird.controller.gateways.history import FIRST, GatewayHistory
 from ovenbird.controller.store.records import GatewayChangeRecord
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.partition import PairFault
+from ovenbird.plan.gateways.health.partition import PairFault
+from ovenbird.plan.gateways.values import Cause
 
 Recorded = tuple[str, str, str]
 """From, to, cause."""

@@ -7,8 +7,8 @@ from tests.core.gateways.control_room import NEXT_HOP
 from tests.core.gateways.histories import impaired_s, seeded
 from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
 
-from ovenbird.plan.gateway_host.ip_probing import IpProber
-from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateway_host.probes.ip import IpProber
+from ovenbird.plan.gateways.values import Cause
 
 ONE_ROUTER = {"r": Router()}
 ALL_ON_G1 = {"r": Router(), "f": Router(kind=FOREIGN)}

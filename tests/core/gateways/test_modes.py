@@ -13,10 +13,12 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Declared, Route, Router, RouterGateways
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
-from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide, merge_group
-from ovenbird.plan.gateways.moves import rebalancing, single_move
-from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.gateways.health.bfd_vote import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.order.assignment import schedule
+from ovenbird.plan.gateways.order.priorities import FailbackState, decide, merge_group
+from ovenbird.plan.gateways.order.requests import rebalancing, single_move
+from ovenbird.plan.gateways.requirements import RouterNeed
+from ovenbird.plan.gateways.values import Cause, Gateways, RouterState
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.objects import names

@@ -6,7 +6,7 @@ import pytest
 from tests.core.gateways.histories import seeded
 from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
 
-from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateways.values import Cause
 
 SPREAD = {"a": Router(), "b": Router(), "f": Router(kind=FOREIGN)}
 layouts = pytest.mark.parametrize("routers", [{"r": Router()}, SPREAD], ids=["one", "spread"])

@@ -11,8 +11,8 @@ from ovenbird.controller.gateways.estimates import VswitchdFailures
 from ovenbird.controller.store.records import NodeRecord
 from ovenbird.model.lenient_json import from_json
 from ovenbird.model.reports.facts import ClaimReport, DaemonReport, HostFacts
-from ovenbird.plan.gateways.health import IP_PROBES
-from ovenbird.plan.status.outage_estimate import (
+from ovenbird.plan.gateways.requirements import IP_PROBES
+from ovenbird.plan.status.impact.outage_estimate import (
     NO_ESTIMATE,
     Estimate,
     FailoverEvidence,

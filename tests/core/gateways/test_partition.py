@@ -9,8 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S, REPORT_VALID_S
-from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.partition import (
+from ovenbird.plan.gateways.health.partition import (
     DEMOTED_S,
     FAILOVER_S,
     SETTLE_NEW_S,
@@ -27,6 +26,7 @@ from ovenbird.plan.gateways.partition import (
     parse_partitions,
     time_since_majority_s,
 )
+from ovenbird.plan.gateways.hysteresis import HoldDown
 
 HOLD_DOWN = HoldDown(first_s=8.0, longest_s=12.0)
 G12 = frozenset(("g1", "g2"))

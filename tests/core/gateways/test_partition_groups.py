@@ -10,15 +10,16 @@ from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT, PUBLIC, R1, SAMPLE
 
 from ovenbird.controller.gateways.partition import watched_networks, watched_pairs_in_nb
-from ovenbird.controller.gateways.scheduler import placement_in_nb
+from ovenbird.controller.gateways.placement import placement_in_nb
 from ovenbird.model.errors import Refused
-from ovenbird.plan.gateways.assessment import Assessment
-from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide
-from ovenbird.plan.gateways.members import choose_members, conditions_of
-from ovenbird.plan.gateways.moves import single_move
-from ovenbird.plan.gateways.partition import PairFault, Partition
+from ovenbird.plan.gateways.health.assessment import Assessment
+from ovenbird.plan.gateways.health.partition import PairFault, Partition
+from ovenbird.plan.gateways.order.members import choose_members, conditions_of
+from ovenbird.plan.gateways.order.priorities import FailbackState, decide
+from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.plan.gateways.order.requests import single_move
 from ovenbird.plan.gateways.ports import actual_senders, read_ports
-from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.values import Cause, Gateways, RouterState
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import audit

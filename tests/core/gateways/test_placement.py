@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.gateways.placement import RouterNeed, schedule
-from ovenbird.plan.gateways.rebalance import Assignment, rebalance
+from ovenbird.plan.gateways.order.assignment import schedule
+from ovenbird.plan.gateways.order.rebalance import Assignment, rebalance
+from ovenbird.plan.gateways.requirements import RouterNeed
 from ovenbird.plan.objects.rows import Gateway, Placement
 
 NAMES = [f"gw{number}" for number in range(1, 7)]

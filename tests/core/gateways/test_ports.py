@@ -8,16 +8,14 @@ from tests.core.samples import declared
 
 from ovenbird.model.cluster import ChassisNames, Host
 from ovenbird.model.objects.kinds import Network, Route, Router, RouterExternal
-from ovenbird.plan.gateways import foreign_lists
-from ovenbird.plan.gateways.failback import Failback
-from ovenbird.plan.gateways.foreign_lists import ForeignPort, GatewayList, Member
-from ovenbird.plan.gateways.foreign_states import probed_next_hops
-from ovenbird.plan.gateways.health import Requirements
-from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe, requirements_of
-from ovenbird.plan.gateways.path_loss import Path
-from ovenbird.plan.gateways.placement import RouterNeed
+from ovenbird.plan.gateways.foreign import lists
+from ovenbird.plan.gateways.foreign.lists import ForeignPort, GatewayList, Member
+from ovenbird.plan.gateways.foreign.states import probed_next_hops
+from ovenbird.plan.gateways.health.loss import Path, paths
 from ovenbird.plan.gateways.ports import DeclaredPort, read_ports
-from ovenbird.plan.gateways.snapshot import paths
+from ovenbird.plan.gateways.requirements import Requirements, RouterNeed
+from ovenbird.plan.gateways.routes.next_hops import Hop, hops_to_probe, requirements_of
+from ovenbird.plan.gateways.values import Failback
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import OWNER
 
@@ -132,7 +130,7 @@ def read(routers, ports, taken=()):
         "HA_Chassis": {"h1": row("", chassis_name="id-1", priority=5)},
     }
     physnets = {f"cr-{port['name']}": "ext" for port in ports if port["name"] != "overlay"}
-    return foreign_lists.foreign_ports(tables, physnets, NAMES, taken)
+    return lists.foreign_ports(tables, physnets, NAMES, taken)
 
 
 def test_neutrons_router_is_read_with_all_names_that_a_user_may_know():

@@ -7,8 +7,10 @@ from tests.core.gateways.control_room import ControlRoom, declared_router, forei
 from tests.core.gateways.test_decision import room_with, seeing
 from tests.core.gateways.test_foreign_lists import listed, ordered
 
-from ovenbird.plan.gateways.foreign_lists import edits
-from ovenbird.plan.gateways.placement import MAX_PRIORITY, RouterNeed, renumbered, schedule
+from ovenbird.plan.gateways.foreign.lists import edits
+from ovenbird.plan.gateways.order.assignment import renumbered, schedule
+from ovenbird.plan.gateways.requirements import RouterNeed
+from ovenbird.plan.gateways.values import MAX_PRIORITY
 from ovenbird.plan.objects.rows import Gateway, Placement
 
 GATEWAYS = [Gateway(name=name, physnets=frozenset({"ext"})) for name in "abc"]

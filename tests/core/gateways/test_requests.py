@@ -6,9 +6,9 @@ import pytest
 
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.objects.kinds import Router, RouterExternal, RouterGateways
-from ovenbird.plan.gateways.failback import Failback, Gateways, RouterState
-from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
-from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
+from ovenbird.plan.gateways.order.rebalance import Assignment, Move, rebalance
+from ovenbird.plan.gateways.order.requests import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
+from ovenbird.plan.gateways.values import Failback, Gateways, RouterState
 from ovenbird.plan.objects.gateway_ports import gateway_port_names
 
 NAMES = ("g1", "g2", "g3")

@@ -3,8 +3,8 @@
 import pytest
 
 from ovenbird.model.reports.facts import BfdReport, HostFacts
-from ovenbird.plan.gateways.partition import PairFault, Partition, allowed_members
-from ovenbird.plan.gateways.sessions import Sessions, observe
+from ovenbird.plan.gateways.health.partition import PairFault, Partition, allowed_members
+from ovenbird.plan.gateways.health.sessions import Sessions, observe
 from ovenbird.plan.gateways.snapshot import Report
 
 

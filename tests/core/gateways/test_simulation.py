@@ -24,7 +24,7 @@ from tests.core.gateways.histories import (
 from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
 
 from ovenbird.model.reports.facts import State
-from ovenbird.plan.gateway_host import forwarding
+from ovenbird.plan.gateway_host.forwarding import decision as forwarding
 from ovenbird.plan.gateways import decision
 from ovenbird.plan.gateways.snapshot import Snapshot
 

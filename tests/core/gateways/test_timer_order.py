@@ -4,29 +4,22 @@ from itertools import pairwise
 
 import pytest
 
-from ovenbird.plan.gateway_host import gate, ip_probing, loss
-from ovenbird.plan.gateways import (
-    assessment,
-    avoidance,
-    bfd,
-    failback,
-    health,
-    ip_paths,
-    partition,
-    path_loss,
-    sessions,
-    trials,
-)
+from ovenbird.plan.gateway_host.forwarding import gate
+from ovenbird.plan.gateway_host.probes import ip, loss
+from ovenbird.plan.gateways import bfd_timers
+from ovenbird.plan.gateways.health import assessment, avoidance, checks, ip_paths, partition, sessions, trials
+from ovenbird.plan.gateways.health import loss as path_loss
+from ovenbird.plan.gateways.order import priorities
 
-SILENT_S = ip_probing.SILENT_ROUNDS * ip_probing.ROUND_S
+SILENT_S = ip.SILENT_ROUNDS * ip.ROUND_S
 ASCENDING = {
-    "a session comes up": (gate.GATEWAYS_FIRST_S, bfd.HANDSHAKE_S, sessions.RETURN_S, failback.PENDING_S),
+    "a session comes up": (gate.GATEWAYS_FIRST_S, bfd_timers.HANDSHAKE_S, sessions.RETURN_S, priorities.PENDING_S),
     "a cut is confirmed": (partition.SETTLE_S, path_loss.CUT_S, partition.SETTLE_NEW_S, path_loss.SLOW_CUT_S),
-    "a check counts": (assessment.RECHECK_S, health.NEXT_HOP_S, health.SETTLE_S, health.LOCAL_REPAIR_S),
+    "a check counts": (assessment.RECHECK_S, checks.NEXT_HOP_S, checks.SETTLE_S, checks.LOCAL_REPAIR_S),
     "loss counts": (assessment.LOSS_EVERY_S, loss.REPORT_EVERY_S, path_loss.LASTING_S, path_loss.SETTLE_S),
     "loss follows a router": (path_loss.SETTLE_S, loss.WINDOW_S, avoidance.FOLLOWS_S),
     "a trial ends": (trials.SETTLE_S, SILENT_S, trials.LEAST_TRIAL_S, trials.TRIAL_S, trials.LEAST_HOLD_DOWN_S),
-    "traffic explains a silence": (ip_probing.TRAFFIC_S, ip_paths.WITH_TRAFFIC_S),
+    "traffic explains a silence": (ip.TRAFFIC_S, ip_paths.WITH_TRAFFIC_S),
     "a new controller inherits no excused failure": (assessment.INHERIT_S, trials.LEAST_HOLD_DOWN_S, trials.PROVEN_S),
 }
 

@@ -11,10 +11,12 @@ from tests.core.gateways.test_partition import CONNECTED, CUT, G12, HOLD_DOWN, h
 
 from ovenbird.model.objects.kinds import Route
 from ovenbird.model.reports.facts import CheckResult, State
-from ovenbird.plan.gateways import dead_next_hops, decision
-from ovenbird.plan.gateways.failback import Cause, Failback, Fault, decide
-from ovenbird.plan.gateways.health import Measurements
-from ovenbird.plan.gateways.partition import PairFault, Partition, PartitionState, evaluate, parse_partitions
+from ovenbird.plan.gateways import decision
+from ovenbird.plan.gateways.health.checks import Measurements
+from ovenbird.plan.gateways.health.partition import PairFault, Partition, PartitionState, evaluate, parse_partitions
+from ovenbird.plan.gateways.order.priorities import decide
+from ovenbird.plan.gateways.routes import ecmp
+from ovenbird.plan.gateways.values import Cause, Failback, Fault
 
 
 def test_second_failover_is_followed_five_seconds_after_the_first_and_one_after_a_move_after_three():
@@ -118,11 +120,11 @@ def test_chassis_are_asked_to_confirm_once_a_second_while_a_needed_gateway_may_b
 def test_withdrawn_route_needs_an_uninterrupted_hold_down_and_is_forgotten_after_a_quarter_of_an_hour():
     hop, statuses, withdrawn = ("r", "192.0.2.7"), {}, []
     for now_s, state in ((1000, "bad"), (1001, "ok"), (1008, "unknown"), (1009, "ok"), (1016, "ok"), (1017, "ok")):
-        statuses = dead_next_hops.evaluate({hop: State(state)}, statuses, now_s, HOLD_DOWN, {})
+        statuses = ecmp.evaluate({hop: State(state)}, statuses, now_s, HOLD_DOWN, {})
         withdrawn.append(statuses[hop].is_withdrawn)
     assert withdrawn == [True] * 5 + [False]
-    assert dead_next_hops.evaluate({hop: State.OK}, statuses, 1899, HOLD_DOWN, {}) == statuses
-    assert dead_next_hops.evaluate({hop: State.OK}, statuses, 1900, HOLD_DOWN, {}) == {}
+    assert ecmp.evaluate({hop: State.OK}, statuses, 1899, HOLD_DOWN, {}) == statuses
+    assert ecmp.evaluate({hop: State.OK}, statuses, 1900, HOLD_DOWN, {}) == {}
 
 
 def test_several_dead_next_hops_of_one_router_are_withdrawn_by_the_reports_of_its_active_gateway():

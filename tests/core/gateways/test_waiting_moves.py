@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ovenbird.plan.gateways.orders import Orders
-from ovenbird.plan.gateways.rebalance import Move
-from ovenbird.plan.gateways.waiting_moves import BATCH_SIZE, begin_batch, waiting_routers
+from ovenbird.plan.gateways.order.orders import Orders
+from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.plan.gateways.order.waiting_moves import BATCH_SIZE, begin_batch, waiting_routers
 from ovenbird.plan.objects.rows import Placement
 
 

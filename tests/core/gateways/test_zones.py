@@ -9,8 +9,9 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.gateways.placement import RouterNeed, schedule
+from ovenbird.plan.gateways.order.assignment import schedule
 from ovenbird.plan.gateways.ports import router_needs
+from ovenbird.plan.gateways.requirements import RouterNeed
 from ovenbird.plan.gateways.snapshot import gateway_hosts
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import Gateway, Placement

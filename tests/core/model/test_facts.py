@@ -26,9 +26,10 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.reports.facts import NO_FACTS, CheckResult, ClaimReport, HostFacts, State, read_facts
 from ovenbird.model.reports.sections import Flap
 from ovenbird.plan.gateways import decision
-from ovenbird.plan.gateways.bfd import bfd_timers, warnings
-from ovenbird.plan.gateways.snapshot import chassis_states, workload_hop_state
-from ovenbird.plan.status.outage_estimate import FailoverEvidence, estimate
+from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
+from ovenbird.plan.gateways.health.partition import chassis_states
+from ovenbird.plan.gateways.snapshot import workload_hop_state
+from ovenbird.plan.status.impact.outage_estimate import FailoverEvidence, estimate
 
 ROW: Mapping[str, Any] = {
     "address": "192.0.2.11",

@@ -23,7 +23,7 @@ from ovenbird.model.ipv6 import (
     router_address6,
 )
 from ovenbird.model.objects.kinds import Declared, Key, Route, Router, RouterExternal
-from ovenbird.plan.gateway_host.announcing import Announcement, Binding, announcements
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement, Binding, announcements
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.objects.gateway_ports import TRANSIT6

@@ -19,7 +19,7 @@ from ovenbird.model.objects.kinds import (
     RouterGateways,
 )
 from ovenbird.plan.admission.admit import admit
-from ovenbird.plan.gateways.placement import schedule
+from ovenbird.plan.gateways.order.assignment import schedule
 from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty

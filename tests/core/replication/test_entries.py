@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.plan.conntrack.entries import Phase, parse_entries
 from ovenbird.plan.diagnosis.replication import replication_findings
-from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.replication.entries import NOTHING, RouterPort, Selection, parse_line
 from ovenbird.plan.replication.replicas import Audit, Replicas, ShardedDict
 

@@ -16,11 +16,11 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import Withheld
 from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import FailedFencing
-from ovenbird.plan.status.advice import MAX_SIMILAR, Diagnosis, advise
 from ovenbird.plan.status.assessment import evaluate_health
-from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import Contact, Northd, Reach, Snapshot
 from ovenbird.plan.status.reason import HealthStatus
+from ovenbird.plan.status.views.advice import MAX_SIMILAR, Diagnosis, advise
+from ovenbird.plan.status.views.conditions import Conditions
 
 ADDRESSES = {"g1": "10.0.0.11", "c3": "10.0.0.3"}
 

@@ -3,7 +3,7 @@
 import pytest
 from tests.core.gateways.control_room import ControlRoom, declared_router
 
-from ovenbird.plan.status.autonomy import central_dependencies
+from ovenbird.plan.status.impact.autonomy import central_dependencies
 from ovenbird.plan.workloads.inventory import GatewayPort, WorkloadInventory
 
 UNMANAGED = GatewayPort(port="cr-lrp", router="neutron-1", host="g2", physnet="ext")

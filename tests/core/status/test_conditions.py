@@ -14,11 +14,11 @@ from ovenbird.model.reports.facts import HostFacts, TaskReport
 from ovenbird.model.reports.load_balancers import Listener, ServiceMonitor, TargetView
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.status.assessment import Health, evaluate_health
-from ovenbird.plan.status.conditions import BAD, HEALTHY, UNKNOWN, WARNING, Conditions
 from ovenbird.plan.status.observation import Contact, Controller, LoadBalancerView, Reach, Report, Snapshot
 from ovenbird.plan.status.reason import HealthStatus, degraded
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 from ovenbird.plan.status.rules.tunnels import tunnel_down
+from ovenbird.plan.status.views.conditions import BAD, HEALTHY, UNKNOWN, WARNING, Conditions
 from ovenbird.plan.workloads.inventory import Fault, GatewayPort, Kind, State, Workload, WorkloadInventory
 
 REPORTS = {name: Report(facts=HostFacts(), host_now_s=100.0) for name in ("g1", "g2", "n1", "n2")}

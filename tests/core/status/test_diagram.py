@@ -12,9 +12,9 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects.kinds import Network
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.status.assessment import evaluate_health
-from ovenbird.plan.status.conditions import BAD, DRAINED, HEALTHY, UNKNOWN, WARNING, Conditions
-from ovenbird.plan.status.diagram import MAX_NODES, Diagram, Link, draw
 from ovenbird.plan.status.observation import GatewayHealthView, Snapshot
+from ovenbird.plan.status.views.conditions import BAD, DRAINED, HEALTHY, UNKNOWN, WARNING, Conditions
+from ovenbird.plan.status.views.diagram import MAX_NODES, Diagram, Link, draw
 from ovenbird.plan.workloads.inventory import Kind, State
 
 GATEWAYS = tuple(

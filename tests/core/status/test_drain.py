@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.cli.gateways.drain import unsafe_error, verdict_lines
-from ovenbird.plan.gateways.failback import Gateways, RouterState
-from ovenbird.plan.status.drain import Dependent, bfd_pair, dependents, is_safe
+from ovenbird.plan.gateways.values import Gateways, RouterState
+from ovenbird.plan.status.impact.drain import Dependent, bfd_pair, dependents, is_safe
 from ovenbird.plan.workloads.inventory import ExternalPort, GatewayPort, Kind, State, Workload, WorkloadInventory
 
 ROUTER = RouterState(name="r1", order=("g1", "g2"), eligible=frozenset({"g1", "g2"}), preferred="g1", active="g1")

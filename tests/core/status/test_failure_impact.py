@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ovenbird.plan.status.failure_impact import Impact, consequences
 from ovenbird.plan.status.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
+from ovenbird.plan.status.views.failure_impact import Impact, consequences
 from ovenbird.plan.workloads.inventory import Kind, State, Workload, WorkloadInventory
 
 CENTRALS = ("c1", "c2", "c3")

@@ -33,8 +33,8 @@ from ovenbird.api.monitoring.metrics import CentralCollector, render_metrics
 from ovenbird.api.monitoring.monitors import Failovers
 from ovenbird.controller.store.records import GatewayChangeRecord
 from ovenbird.plan.status.assessment import evaluate_health
+from ovenbird.plan.status.impact.outage_estimate import Estimate
 from ovenbird.plan.status.observation import Autonomy, Controller, GatewayHealthView, Problem, Snapshot
-from ovenbird.plan.status.outage_estimate import Estimate
 from ovenbird.plan.workloads.inventory import GatewayPort, WorkloadInventory
 
 ROOT = Path(__file__).parents[3]

@@ -1,4 +1,4 @@
-"""Pausing ovn-controller. tests/lab/cluster/test_gateway_drain.py does so under traffic."""
+"""Pausing ovn-controller. tests/lab/cluster/gateways/test_gateway_drain.py does so under traffic."""
 
 import asyncio
 from pathlib import Path
@@ -7,11 +7,11 @@ import pytest
 from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
 
-from ovenbird.host.chassis.controller_pause import apply_pauses, paused
 from ovenbird.host.chassis.forwarding import Forwarding
-from ovenbird.plan.gateway_host.forwarding import Tunnels
-from ovenbird.plan.gateway_host.gate import Startup
-from ovenbird.plan.gateway_host.planned_move import Requests
+from ovenbird.host.chassis.ovn_controller.pause import apply_pauses, paused
+from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
+from ovenbird.plan.gateway_host.forwarding.gate import Startup
+from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
 from ovenbird.process import command
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec

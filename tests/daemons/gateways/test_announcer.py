@@ -10,13 +10,13 @@ from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
 
 from ovenbird.host.chassis.forwarding import Forwarding
-from ovenbird.host.chassis.southbound_rows import SouthboundRows
-from ovenbird.host.gateways.admission_flows import AdmissionFlows
-from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.chassis.southbound.rows import SouthboundRows
+from ovenbird.host.gateways.announcing.admission_flows import AdmissionFlows
+from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
-from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 
 HOST = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}), uplinks={"p": "eth1"})
 

@@ -9,10 +9,10 @@ from tests.daemons.chassis.test_adoption import switch  # noqa: F401 - a fixture
 from tests.waiting import eventually
 
 from ovenbird.host.chassis.forwarding import Forwarding
-from ovenbird.host.gateways.bridge_rules import SUPPRESS_S, BridgeRules
+from ovenbird.host.gateways.announcing.bridge_rules import SUPPRESS_S, BridgeRules
 from ovenbird.model.cluster import Host, Role
-from ovenbird.plan.gateway_host.announcing import Announcement
-from ovenbird.plan.gateway_host.forwarding import Decision, Rules
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
+from ovenbird.plan.gateway_host.forwarding.decision import Decision, Rules
 
 pytestmark = pytest.mark.daemons
 

@@ -19,8 +19,8 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Transaction
-from ovenbird.plan.gateways import waiting_moves
-from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.order import waiting_moves
+from ovenbird.plan.gateways.order.rebalance import Move
 
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 

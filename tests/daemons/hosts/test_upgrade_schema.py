@@ -30,7 +30,7 @@ from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import Requester, current_requester
 from ovenbird.controller.store.store import Store
-from ovenbird.host.gateways import planned_move as move_pause
+from ovenbird.host.gateways.forwarding import planned_move as move_pause
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.process.daemons.schemas import packaged_version

@@ -13,7 +13,7 @@ from tests.lab.workloads.test_load_balancers import cli
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.host.chassis.southbound import COPY_LEFT, COPY_TAKEN, NOT_BORROWED, SB_GLOBAL_QUERY
+from ovenbird.host.chassis.southbound.source import COPY_LEFT, COPY_TAKEN, NOT_BORROWED, SB_GLOBAL_QUERY
 from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.faults import Kill, Partition, PowerOff, Stop, heal
 from ovenbird_lab.lab.lab import Lab

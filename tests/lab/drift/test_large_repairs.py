@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
-from tests.lab.cluster.test_evidence import expect
+from tests.lab.cluster.gateways.test_evidence import expect
 from tests.lab.drift.large_site import (
     GATEWAY_PORT,
     LARGE,
@@ -24,7 +24,7 @@ from tests.lab.drift.large_site import (
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.host.drift.openflow import LOG_POLL_S, POLL_S
-from ovenbird.host.gateways.recompute import AFTER_S, LEFT
+from ovenbird.host.gateways.forwarding.recompute import AFTER_S, LEFT
 from ovenbird_lab.drill.load.load import Load
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.faults import CpuQuota, Exit, Kill, Stop, heal, inject

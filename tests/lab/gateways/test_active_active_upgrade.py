@@ -51,7 +51,9 @@ COUNT = 100
 
 def router_rows(site: Site) -> set[str]:
     listings = (site.lab.node("c1").run(["ovn-nbctl", "--format=csv", "list", table]).checked() for table in TABLES)
-    return {line for listing in listings for line in listing.stdout.splitlines()}
+    aging = 'mac_binding_age_threshold=""30""'  # an upgrade removes it
+    lines = (line for listing in listings for line in listing.stdout.splitlines())
+    return {line.replace(f", {aging}", "").replace(f'"{{{aging}}}"', "{}") for line in lines}
 
 
 def switch_ports(site: Site) -> list[str]:
@@ -142,12 +144,7 @@ def test_upgrade_keeps_rows_and_connections_until_the_router_is_converted(lab: L
         upgrade(site, COMPUTE)
         assert declare_second_router(site)
         assert lost(endpoints) == {}
-
-    def has_the_same_rows() -> bool:
-        assert router_rows(site) == rows
-        return True
-
-    eventually_sync(has_the_same_rows, within_s=20)
+    eventually_sync(lambda: router_rows(site) == rows, within_s=20)
     assert (site.placement(), unconverted(site)) == (placement, [f"Router/{ROUTER}"])
 
     site.apply(with_failover(site, "bfd"))

@@ -17,8 +17,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from tests.lab.cluster.gateways.test_failover import outages_ms
 from tests.lab.cluster.site import SPACING_MS, Site, ping, quiet
-from tests.lab.cluster.test_failover import outages_ms
 from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync

@@ -23,7 +23,7 @@ from tests.waiting import eventually_sync
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Degraded, Refused
 from ovenbird.model.layout import Layout
-from ovenbird.plan.gateways.foreign_states import MAX_OVERWRITES
+from ovenbird.plan.gateways.foreign.states import MAX_OVERWRITES
 from ovenbird_lab.drill.connections.site import LAB_FILE, UPSTREAM
 from ovenbird_lab.lab.faults import LinkDown, heal
 from ovenbird_lab.lab.lab import Lab

@@ -8,8 +8,8 @@ from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.host.chassis.controller_pause import NOT_PAUSED
-from ovenbird.host.gateways.announcer import ANNOUNCED
+from ovenbird.host.chassis.ovn_controller.pause import NOT_PAUSED
+from ovenbird.host.gateways.announcing.announcer import ANNOUNCED
 from ovenbird_lab.drill.catalogue.many_routers import PLANNED_MS
 from ovenbird_lab.drill.load.load import Load
 from ovenbird_lab.drill.record.outage import largest

@@ -11,7 +11,7 @@ from tests.lab.labs import IN_GUEST
 from tests.lab.site.layout import LAYOUT, await_headline, host_with, move_r1, outage_below
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.gateway_host.announcing import REANNOUNCE_OFFSETS_S
+from ovenbird.plan.gateway_host.announcing.schedule import REANNOUNCE_OFFSETS_S
 from ovenbird_lab.lab.faults import LinkDown, heal
 from ovenbird_lab.lab.topology import BOND_MEMBERS
 

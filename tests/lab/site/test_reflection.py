@@ -7,8 +7,8 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from tests.lab.cluster.gateways.test_address_conflicts import assigned, reasons
 from tests.lab.cluster.site import DISTRIBUTED, DUAL_PUBLIC, FLOATING, SMALL, SMALL_LAB_FILE, Site, ping
-from tests.lab.cluster.test_address_conflicts import assigned, reasons
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST, Topology
 from tests.lab.site.layout import move_r1
@@ -16,7 +16,7 @@ from tests.lab.site.test_bonds import bond, change_member
 from tests.waiting import eventually_sync
 
 from ovenbird.host.drift.reflection import REFLECTS
-from ovenbird.plan.gateway_host.address_conflicts import CONFIRMATIONS, PERIOD_S, RECHECK_S
+from ovenbird.plan.gateway_host.announcing.address_conflicts import CONFIRMATIONS, PERIOD_S, RECHECK_S
 from ovenbird_lab.lab.faults import Stop, heal
 from ovenbird_lab.lab.wiring import in_network_of
 

@@ -10,8 +10,8 @@ from functools import partial
 import pytest
 from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import own_address6
-from tests.lab.cluster.test_load_balancer_targets import answers as await_answers
-from tests.lab.cluster.test_load_balancer_targets import serving
+from tests.lab.cluster.workloads.test_load_balancer_targets import answers as await_answers
+from tests.lab.cluster.workloads.test_load_balancer_targets import serving
 from tests.lab.connections import Streams
 from tests.lab.guest_events import LiveMigration, shell
 from tests.lab.labs import GATEWAY_PAIR

@@ -13,10 +13,10 @@ from ovenbird.central.active_backup.tier import ActiveBackupTier, Server
 from ovenbird.central.raft.member import Member
 from ovenbird.central.raft.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.gateways.cpu_pressure import CpuPressureMonitor
-from ovenbird.host.gateways.health import GatewayHealthChecks
-from ovenbird.host.gateways.next_hops import NextHopConfirmation
+from ovenbird.host.chassis.southbound.source import Southbound
+from ovenbird.host.gateways.announcing.confirmation import NextHopConfirmation
+from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
+from ovenbird.host.gateways.probes.cpu_pressure import CpuPressureMonitor
 from ovenbird.host.switch.database import is_offloaded
 from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import NOT_KNOWN
@@ -35,7 +35,7 @@ from ovenbird.model.reports.facts import (
 from ovenbird.model.reports.heartbeat import WATCHED
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateway_host.forwarding import Tunnels
+from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
 from ovenbird.plan.repairs.activity import HUNG_TEXT, Activity
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon

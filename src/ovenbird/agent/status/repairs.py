@@ -25,8 +25,8 @@ from ovenbird.central.raft.member import (
     DATABASE_JOIN_RETRIED,
 )
 from ovenbird.host.chassis.chassis import SWITCH_REPAIRED
-from ovenbird.host.chassis.packet_filter import FILTER_RESTORED
-from ovenbird.host.chassis.southbound import REBUILT
+from ovenbird.host.chassis.firewall.packet_filter import FILTER_RESTORED
+from ovenbird.host.chassis.southbound.source import REBUILT
 from ovenbird.host.switch.daemons import CONF_DB_REPLACED, CONF_DB_RESTORED
 from ovenbird.model.problems import first_few
 from ovenbird.model.records.losses import CHANGES_LOST

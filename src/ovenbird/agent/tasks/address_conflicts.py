@@ -23,7 +23,7 @@ from ovenbird.model.reports.address_conflicts import (
     SurveyReport,
     SurveyRequest,
 )
-from ovenbird.plan.gateway_host.address_conflicts import control_addresses
+from ovenbird.plan.gateway_host.announcing.address_conflicts import control_addresses
 
 BURST = 25
 REPLY_WAIT_S = 0.15

@@ -13,7 +13,7 @@ from ovenbird.central.backups.backups import Backups
 from ovenbird.central.backups.export import backup_report, export_findings
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.checks import SwitchChecks
-from ovenbird.host.chassis.vlans import VlanChecks
+from ovenbird.host.chassis.vlans.beacons import VlanChecks
 from ovenbird.host.conntrack.nat_sweep import NatSweep
 from ovenbird.host.conntrack.security_group_sweep import AclSweep
 from ovenbird.host.conntrack.table import Conntrack
@@ -21,21 +21,21 @@ from ovenbird.host.drift.guests import GuestKeeper
 from ovenbird.host.drift.openflow import OpenFlowWatch
 from ovenbird.host.drift.reflection import ReflectionGuard
 from ovenbird.host.drift.settings import SettingsWatch
-from ovenbird.host.gateways.bonded_uplinks import BondedUplinks
+from ovenbird.host.gateways.announcing.bonded_uplinks import BondedUplinks
 from ovenbird.host.switch.bonds import Bonds
 from ovenbird.host.switch.database import view_of
 from ovenbird.host.switch.link import linux_bond_members, possible_uplinks, watch_links
 from ovenbird.host.switch.uplinks import in_other_bridges, own_vlans
 from ovenbird.host.tunnels.checks import TunnelProbes
-from ovenbird.host.tunnels.next_hops import correct_tunnel_neighbors
 from ovenbird.host.tunnels.source import keep_tunnel_source
+from ovenbird.host.tunnels.userspace_routes import correct_tunnel_neighbors
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.connections import ConntrackUsage
 from ovenbird.host.workloads.declared_port import ObjectWatch
 from ovenbird.host.workloads.guests import GuestBinder
 from ovenbird.host.workloads.migration import MigrationCopier
 from ovenbird.host.workloads.new_owners import NewOwners
-from ovenbird.host.workloads.next_hops import WorkloadHops
+from ovenbird.host.workloads.next_hop_probes import WorkloadHops
 from ovenbird.host.workloads.unbound_guests import UnboundGuests, release_deleted_devices
 from ovenbird.host.workloads.upstream import UpstreamProber
 from ovenbird.model.cluster import Cluster, Host, Role

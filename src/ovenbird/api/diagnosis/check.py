@@ -51,7 +51,7 @@ from ovenbird.plan.diagnosis.yielding import yield_findings
 from ovenbird.plan.diagnosis.zones import zone_findings
 from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
 from ovenbird.plan.operations.vlan_tags import endangered_tags
-from ovenbird.plan.status.autonomy import central_dependencies
+from ovenbird.plan.status.impact.autonomy import central_dependencies
 
 READ_TIMEOUT_S = 3.0
 

@@ -9,8 +9,8 @@ from pydantic import Field, model_validator
 from ovenbird.api.http.replies import Body, DryRun, Query
 from ovenbird.model.replies import FromTo, Reply
 from ovenbird.plan.diagnosis.topology import Severity
-from ovenbird.plan.status.failure_impact import Consequence
 from ovenbird.plan.status.reason import Repair
+from ovenbird.plan.status.views.failure_impact import Consequence
 from ovenbird.plan.trace.path import TraceResult
 
 PortNumber = Annotated[int, Field(ge=0, le=65535)]

@@ -8,7 +8,7 @@ from ovenbird.api.gateways.schemas import ForeignRouters, Gateways, Moves
 from ovenbird.controller.gateways.operations import GatewayOverview, MovePlan
 from ovenbird.controller.gateways.view import active_since
 from ovenbird.model.replies import RouterMove
-from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 
 

@@ -7,8 +7,8 @@ from ovenbird.api.status.status import StatusReporter
 from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Timeout, Unavailable
-from ovenbird.plan.status.drain import Dependent, Kind, dependents, is_safe
-from ovenbird.plan.status.failure_impact import Impact, database_consequences
+from ovenbird.plan.status.impact.drain import Dependent, Kind, dependents, is_safe
+from ovenbird.plan.status.views.failure_impact import Impact, database_consequences
 
 
 async def switch_off_json(

@@ -25,7 +25,7 @@ from ovenbird.operations.hosts.replacement import HostReplacement
 from ovenbird.operations.records import Records, unknown_host
 from ovenbird.pki.tokens import Purpose, Scope
 from ovenbird.plan.raft.quorum import Voter, count_up, majority
-from ovenbird.plan.status.failure_impact import consequences
+from ovenbird.plan.status.views.failure_impact import consequences
 
 READ_S = 10.0
 START_S = 60.0

@@ -20,13 +20,13 @@ from ovenbird.api.monitoring.local_stats import LocalStats
 from ovenbird.model.cluster import IpsecStage
 from ovenbird.model.reports.facts import HostFacts, NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting
-from ovenbird.plan.gateways.path_loss import loss_rates
+from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.status.assessment import SEVERITY, Health, active_controller
-from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.rules.gateways import gateway_reports
 from ovenbird.plan.status.rules.ipsec import keyless_pairs, not_renewed
 from ovenbird.plan.status.rules.load_balancers import TargetState, load_balancer_health
+from ovenbird.plan.status.views.conditions import Conditions
 from ovenbird.plan.workloads.inventory import State
 
 Samples = Iterable[tuple[tuple[str, ...], float]]

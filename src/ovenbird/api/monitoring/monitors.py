@@ -29,10 +29,10 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.replies import HealthCheck
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.plan.objects.gateway_ports import router_of
-from ovenbird.plan.status.conditions import Conditions
 from ovenbird.plan.status.observation import MemberState
 from ovenbird.plan.status.reason import because
 from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES
+from ovenbird.plan.status.views.conditions import Conditions
 
 HEALTH_READ_S = 5.0
 

@@ -31,15 +31,15 @@ from ovenbird.model.problems import first_few
 from ovenbird.model.replies import ActiveSince, GatewayChange, Reply
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_silent
-from ovenbird.plan.gateways.path_loss import loss_rates
+from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.status.assessment import Health, active_controller, gateway_liveness, why_unhealthy
-from ovenbird.plan.status.conditions import WORST_FIRST, Condition, Conditions
-from ovenbird.plan.status.diagram import Diagram, draw
 from ovenbird.plan.status.observation import RouterView, Snapshot
 from ovenbird.plan.status.rules.gateways import gateway_reports
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
+from ovenbird.plan.status.views.conditions import WORST_FIRST, Condition, Conditions
+from ovenbird.plan.status.views.diagram import Diagram, draw
 
 
 class PageItem(Reply):

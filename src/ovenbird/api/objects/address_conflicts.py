@@ -30,7 +30,7 @@ from ovenbird.model.reports.address_conflicts import (
 from ovenbird.model.reports.facts import HostFacts, State
 from ovenbird.model.reports.heartbeat import is_silent
 from ovenbird.plan.admission.address_conflicts import Candidates, ProbeRequired, ProbeResults
-from ovenbird.plan.gateways.health import BRIDGE, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.requirements import BRIDGE, OVS_VSWITCHD, UPLINK
 
 SEARCH_TIMEOUT_S = 10.0
 """No survey starts later than this after the first survey of an apply."""

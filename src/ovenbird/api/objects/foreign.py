@@ -9,7 +9,7 @@ from ovenbird.api.objects.workloads import where_bound
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.gateways.foreign_lists import GatewayList
+from ovenbird.plan.gateways.foreign.lists import GatewayList
 from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.trace.foreign import TABLES, ForeignNetworks, label_of
 

@@ -24,7 +24,7 @@ from ovenbird.api.objects.schemas import (
     RevisionProgress,
 )
 from ovenbird.api.objects.workloads import port_json
-from ovenbird.controller.gateways.scheduler import placement_in_nb
+from ovenbird.controller.gateways.placement import placement_in_nb
 from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.reconcile.realisation import WaitReport
 from ovenbird.controller.service import ControllerService

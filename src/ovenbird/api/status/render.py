@@ -25,11 +25,11 @@ from ovenbird.controller.store.records import GatewayChangeRecord
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.plan.capabilities import FeatureSupport
-from ovenbird.plan.status.advice import advise
 from ovenbird.plan.status.assessment import Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.status.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
 from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.status.rules.gateways import is_gateway_healthy
+from ovenbird.plan.status.views.advice import advise
 
 Latest = Mapping[str, GatewayChangeRecord]
 """The latest change of each gateway port."""

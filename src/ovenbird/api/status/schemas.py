@@ -9,12 +9,12 @@ from ovenbird.model.records.pause import Pause
 from ovenbird.model.replies import ActiveSince, OperationInfo, Reply
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.plan.capabilities import FeatureSupport
-from ovenbird.plan.status.advice import Diagnosis
-from ovenbird.plan.status.autonomy import CentralDependency
 from ovenbird.plan.status.backups import ClusterBackups
+from ovenbird.plan.status.impact.autonomy import CentralDependency
 from ovenbird.plan.status.observation import Autonomy as GatewayAutonomy
 from ovenbird.plan.status.observation import Drift, GatewayHealthView, MemberState, Problem, Reach
 from ovenbird.plan.status.reason import HealthStatus, Repair
+from ovenbird.plan.status.views.advice import Diagnosis
 
 
 class FiredRule(Reply):

@@ -57,15 +57,15 @@ from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.pacemaker.status import StatusCache
 from ovenbird.plan.capabilities import feature_support
 from ovenbird.plan.diagnosis.replication import replication_warnings
-from ovenbird.plan.gateways.bfd import bfd_timers
-from ovenbird.plan.gateways.foreign_states import MODE as FOREIGN
+from ovenbird.plan.gateways.bfd_timers import bfd_timers
+from ovenbird.plan.gateways.foreign.states import MODE as FOREIGN
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.pacemaker.site import site_of
 from ovenbird.plan.status.assessment import Health, evaluate_health
-from ovenbird.plan.status.autonomy import central_dependencies
 from ovenbird.plan.status.backups import cluster_backups
 from ovenbird.plan.status.causes import causes_first
 from ovenbird.plan.status.events import LEADER_CHANGED
+from ovenbird.plan.status.impact.autonomy import central_dependencies
 from ovenbird.plan.status.observation import (
     Autonomy,
     BadDisk,

@@ -22,7 +22,7 @@ from ovenbird.controller.store.store import Store
 from ovenbird.model.reports.facts import DaemonReport
 from ovenbird.ovsdb import OvsdbError, WaitFailed
 from ovenbird.plan.chassis.switch import Datapath
-from ovenbird.plan.status.outage_estimate import RESUMED, FailoverEvidence, estimate, is_resumed, merge_estimates
+from ovenbird.plan.status.impact.outage_estimate import RESUMED, FailoverEvidence, estimate, is_resumed, merge_estimates
 
 POLL_S = 1.0
 UPDATE_WINDOW_S = 90.0

@@ -12,7 +12,7 @@ from ovenbird.controller.store.store import Store
 from ovenbird.model.errors import UserError
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.gateways.foreign_lists import (
+from ovenbird.plan.gateways.foreign.lists import (
     TABLES,
     Edit,
     ForeignPort,

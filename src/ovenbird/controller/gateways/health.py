@@ -9,9 +9,9 @@ from ovenbird.controller.gateways.view import GatewayView, report_of
 from ovenbird.controller.store.records import NodeRecord
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.gateways import health
-from ovenbird.plan.gateways.health import Measurements, Requirements
-from ovenbird.plan.gateways.snapshot import measurements
+from ovenbird.plan.gateways.health import checks
+from ovenbird.plan.gateways.health.checks import Measurements, measurements
+from ovenbird.plan.gateways.requirements import Requirements
 
 
 class GatewayHealth:
@@ -48,7 +48,7 @@ class GatewayHealth:
         for physnet in sorted(need.physnets):
             if why := reported.get(physnet, ""):
                 return why
-        return "; ".join(health.failed_checks(gateway, need))
+        return "; ".join(checks.failed_checks(gateway, need))
 
 
 def gateway_measurements(cluster: Cluster, nodes: Mapping[str, NodeRecord], now_s: float) -> tuple[Measurements, ...]:

@@ -23,10 +23,10 @@ from ovenbird.controller.store.records import EventRecord, GatewayChangeRecord, 
 from ovenbird.controller.store.store import Store
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.partition import PairFault
+from ovenbird.plan.gateways.health.partition import PairFault
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.objects.gateway_ports import router_of
-from ovenbird.plan.status.outage_estimate import RESUMED
+from ovenbird.plan.status.impact.outage_estimate import RESUMED
 from ovenbird.process.waiting import wait_event
 
 MAX_CHANGES = 1000

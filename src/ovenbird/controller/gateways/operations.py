@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ovenbird.controller.gateways.scheduler import placement_in_nb
+from ovenbird.controller.gateways.placement import placement_in_nb
 from ovenbird.controller.gateways.view import GatewayView, latest_changes
 from ovenbird.controller.ovn.nb_watch import NbWatch
 from ovenbird.controller.store.marks import require_same_operations
@@ -24,11 +24,11 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.model.records.operations import read_operations
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Transaction
-from ovenbird.plan.gateways.failback import Cause, Gateways, RouterState
-from ovenbird.plan.gateways.moves import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
-from ovenbird.plan.gateways.path_loss import loss_rates
-from ovenbird.plan.gateways.readiness import Readiness
-from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.health.loss import loss_rates
+from ovenbird.plan.gateways.health.readiness import Readiness
+from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.plan.gateways.order.requests import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
+from ovenbird.plan.gateways.values import Cause, Gateways, RouterState
 from ovenbird.plan.objects.rows import Placement
 from ovenbird.plan.operations.conflicts import conflict_error, undrain_conflict
 

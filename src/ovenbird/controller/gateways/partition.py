@@ -1,4 +1,4 @@
-"""The rows in NB that keep BFD running between partitioned gateways (`ovenbird.plan.gateways.partition`)."""
+"""The rows in NB that keep BFD running between partitioned gateways (`ovenbird.plan.gateways.health.partition`)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.model.objects.kinds import ExternalNetwork, Key
-from ovenbird.plan.gateways.partition import Pair
+from ovenbird.plan.gateways.health.partition import Pair
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.view import NbIndex
 from ovenbird.plan.objects.inventory import InventoryView
@@ -28,7 +28,7 @@ def watched_networks(inventory: InventoryView, before: Placement, after: Placeme
 
 
 def partitions_in_nb(inventory: InventoryView, index: NbIndex) -> frozenset[str]:
-    """Return the partitions recorded in NB, in the text format of `ovenbird.plan.gateways.partition`."""
+    """Return the partitions recorded in NB, in the text format of `ovenbird.plan.gateways.health.partition`."""
     recorded = (group["external_ids"].get(PARTITIONED_KEY, "") for group in _watch_groups(inventory, index))
     return frozenset(text for texts in recorded for text in texts.split("; ") if text)
 

@@ -18,7 +18,7 @@ from ovenbird.controller.store.store import Store
 from ovenbird.model.records.marks import CONNECTION_COPY_MARK
 from ovenbird.model.reports.replication import CopyRequest, format_requests
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateways.rebalance import Move
+from ovenbird.plan.gateways.order.rebalance import Move
 
 COPY_TIMEOUT_S = 20.0
 WRITE_S = 1.0

@@ -21,26 +21,26 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
-from ovenbird.plan.gateways import partition, readiness
-from ovenbird.plan.gateways.bfd import bfd_timers, dead_peers
-from ovenbird.plan.gateways.dead_next_hops import workload_hops
+from ovenbird.plan.gateways.bfd_timers import bfd_timers
 from ovenbird.plan.gateways.decision import State
-from ovenbird.plan.gateways.failback import Gateways, RouterState
-from ovenbird.plan.gateways.members import conditions_of, declared_state, foreign_state
+from ovenbird.plan.gateways.health import partition, readiness
+from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers
+from ovenbird.plan.gateways.health.readiness import Readiness, ReadinessState
+from ovenbird.plan.gateways.order.members import conditions_of, declared_state, foreign_state
 from ovenbird.plan.gateways.ports import Ports, actual_senders, read_ports
-from ovenbird.plan.gateways.readiness import Readiness, ReadinessState
+from ovenbird.plan.gateways.routes.ecmp import workload_hops
 from ovenbird.plan.gateways.snapshot import (
     Report,
     Request,
     Snapshot,
-    bfd_endpoints,
     current_facts,
     silent_with_tunnel_network,
     stalled_senders,
 )
+from ovenbird.plan.gateways.values import Gateways, RouterState
 from ovenbird.plan.objects.gateway_ports import GatewayPort
 from ovenbird.plan.objects.rows import Placement
-from ovenbird.plan.status.drain import bfd_pair
+from ovenbird.plan.status.impact.drain import bfd_pair
 from ovenbird.plan.status.silence import MAX_GAP_S
 
 
@@ -60,7 +60,7 @@ class GatewayView:
         """`node` is this host. `bound` returns the host of each bound port, or None while SB cannot be read."""
         self.foreign = foreign
         self.state = State()
-        """The state of the placement decision. Only the active controller's `GatewayScheduler` writes it."""
+        """The state of the placement decision. Only the active controller's `GatewayPlacement` writes it."""
         self._observed = ReadinessState()
         self._node = node
         self._store = store

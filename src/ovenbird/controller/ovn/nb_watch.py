@@ -19,7 +19,7 @@ from ovenbird.ovsdb import ChangeSet, Client, DeadlineExceeded, Replica
 from ovenbird.ovsdb.schema import Schema, parse_schema
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.leadership import CONTROL_TABLE, CONTROL_UUID, Control, read_control
-from ovenbird.plan.gateways.foreign_lists import TABLES as ROUTER_TABLES
+from ovenbird.plan.gateways.foreign.lists import TABLES as ROUTER_TABLES
 from ovenbird.plan.northbound.settings import OF_NORTHD, is_logging
 from ovenbird.plan.northbound.view import TABLES, WATCHED_COLUMNS, NbIndex
 from ovenbird.plan.objects.rows import Columns

@@ -15,9 +15,9 @@ from collections.abc import Collection, Sequence
 
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
+from ovenbird.controller.gateways.placement import GatewayPlacement, add_edits
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.replication import ConnectionCopy
-from ovenbird.controller.gateways.scheduler import GatewayScheduler, add_edits
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.ovn.nb_watch import NbChange, NbWatch
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
@@ -35,9 +35,9 @@ from ovenbird.model.cluster import Bfd
 from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
-from ovenbird.plan.gateways.bfd import STEP_S, bfd_timers, step_towards
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.partition import PairFault
+from ovenbird.plan.gateways.bfd_timers import STEP_S, bfd_timers, step_towards
+from ovenbird.plan.gateways.health.partition import PairFault
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
@@ -84,7 +84,7 @@ class Reconciler:
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
         self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
-        self._scheduler = GatewayScheduler(store, gateways, events, realisation.prompt)
+        self._scheduler = GatewayPlacement(store, gateways, events, realisation.prompt)
         self._checked_s = self._bfd_written_s = -math.inf
         self._work = Worklist()
         self._recheck = False

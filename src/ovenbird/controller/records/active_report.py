@@ -9,7 +9,7 @@ from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import ActiveControllerReport, UnrealisedReport
 from ovenbird.model.reports.heartbeat import is_silent
-from ovenbird.plan.gateways.assessment import Assessment
+from ovenbird.plan.gateways.health.assessment import Assessment
 
 MAX_PROBLEMS = 20
 """Limits the size of the host report, which is written with every heartbeat."""

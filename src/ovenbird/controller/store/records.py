@@ -19,9 +19,9 @@ from ovenbird.model import untrusted_json
 from ovenbird.model.objects.kinds import KINDS, Assigned, Declared, Key
 from ovenbird.model.replies import GatewayChange
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts, read_facts
-from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.objects.rows import row_uuid
-from ovenbird.plan.status.outage_estimate import NO_ESTIMATE, Estimate, read_estimate
+from ovenbird.plan.status.impact.outage_estimate import NO_ESTIMATE, Estimate, read_estimate
 
 _ASSIGNED = TypeAdapter(Assigned)
 CLUSTER_UUID = row_uuid("Cluster", "")

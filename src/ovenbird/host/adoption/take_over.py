@@ -45,7 +45,7 @@ for tunnel in $({vsctl} --bare --columns=name find Interface type=geneve bfd:ena
 done
 [ $# = 0 ] || {vsctl} "$@"
 """
-"""See `plan.gateways.bfd.step_towards`. ovn-controller then sets the timers of the old NB."""
+"""See `plan.gateways.bfd_timers.step_towards`. ovn-controller then sets the timers of the old NB."""
 _OWN_UNITS = ("ovn-controller", "ovn-northd", "ovnnb_db", "ovnsb_db", "ovenbird_db", "ovnsb_relay", "ovnsb_copy")
 _TABLES = ("inet ovenbird_central", "inet ovenbird", "inet ovenbird_tunnels", "netdev ovenbird")
 

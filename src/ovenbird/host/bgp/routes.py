@@ -33,7 +33,7 @@ from ovenbird.plan.bgp.routes import (
     filter_chains,
     routed_networks,
 )
-from ovenbird.plan.gateway_host.announcing import ServedAddresses
+from ovenbird.plan.gateway_host.announcing.schedule import ServedAddresses
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import daemon
 from ovenbird.process.system.ruleset import ManagedTable, RulesetMonitor

@@ -15,11 +15,11 @@ import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from ovenbird.host.chassis.assumptions import Assumptions
-from ovenbird.host.chassis.controller_start import ControllerStart
-from ovenbird.host.chassis.flows import FlowWatch
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.ipsec_hold import IpsecHold
+from ovenbird.host.chassis.ovn_controller.assumptions import Assumptions
+from ovenbird.host.chassis.ovn_controller.flows import FlowWatch
+from ovenbird.host.chassis.ovn_controller.start import ControllerStart
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
 from ovenbird.host.chassis.startup_gate import StartupGate
 from ovenbird.host.host_network import networkd
@@ -56,7 +56,7 @@ from ovenbird.plan.chassis.switch import (
     managed_bridges,
     plan_switch,
 )
-from ovenbird.plan.gateway_host.gate import Startup
+from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, daemon

@@ -18,7 +18,7 @@ from ovenbird.plan.capabilities import DROP_COUNTERS, DROP_LOG
 from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.chassis.evidence import DROPS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
 from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, managed_bridges, usable_protocols
-from ovenbird.plan.gateways.health import FLOWS
+from ovenbird.plan.gateways.requirements import FLOWS
 from ovenbird.process.daemons import daemon
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.system.log_files import LogFollower

@@ -1,12 +1,12 @@
-"""Holds a host's forwarding decision (`plan.gateway_host.forwarding`) between its watchers and its writers.
+"""Holds a host's forwarding decision (`plan.gateway_host.forwarding.decision`) between its watchers and its writers.
 
 | resource | writer |
 |---|---|
 | tunnel block | `host.chassis.startup_gate` |
-| pause of ovn-controller | `host.chassis.controller_pause` |
-| source of SB | `host.chassis.southbound` |
-| rules of the provider bridges | `host.gateways.bridge_rules` |
-| announcements and BGP routes | `host.gateways.announcer` |
+| pause of ovn-controller | `host.chassis.ovn_controller.pause` |
+| source of SB | `host.chassis.southbound.source` |
+| rules of the provider bridges | `host.gateways.announcing.bridge_rules` |
+| announcements and BGP routes | `host.gateways.announcing.announcer` |
 
 An observation is decided at once, without I/O, so a slow writer delays no other.
 """
@@ -22,7 +22,7 @@ from dataclasses import replace
 from typing import Any
 
 from ovenbird.ovsdb.signal import Signal
-from ovenbird.plan.gateway_host.forwarding import Decision, Snapshot, State, decide
+from ovenbird.plan.gateway_host.forwarding.decision import Decision, Snapshot, State, decide
 
 DECIDED = "forwarding.decided"
 TICK_S = 0.05

@@ -1,4 +1,4 @@
-"""Closes the tunnels while ovs-vswitchd starts (`plan.gateway_host.gate`), and while a gateway yields.
+"""Closes the tunnels while ovs-vswitchd starts (`plan.gateway_host.forwarding.gate`), and while a gateway yields.
 
 There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
 stops ovs-vswitchd from processing any packet on any bridge. If the host's own traffic may pass through Open vSwitch,
@@ -32,8 +32,8 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.chassis.switch import MAPPINGS
-from ovenbird.plan.gateway_host.forwarding import Tunnels
-from ovenbird.plan.gateway_host.gate import Startup
+from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
+from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import Running

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.host.chassis.southbound import copy_spec, relay_spec
+from ovenbird.host.chassis.southbound.source import copy_spec, relay_spec
 from ovenbird.host.chassis.startup_gate import KEY as FLOW_RESTORE_WAIT
 from ovenbird.host.host_network.move import AddressMove
 from ovenbird.host.host_network.rollback import moves_dir

@@ -10,9 +10,9 @@ import time
 from collections import Counter, deque
 from contextlib import suppress
 
-from ovenbird.host.chassis import controller_state
 from ovenbird.host.chassis.chassis import SWITCH_REPAIRED, Chassis
-from ovenbird.host.chassis.flows import FIRST_TABLE
+from ovenbird.host.chassis.ovn_controller import state
+from ovenbird.host.chassis.ovn_controller.flows import FIRST_TABLE
 from ovenbird.host.conntrack.table import UNAVAILABLE
 from ovenbird.host.wire import bridge_state
 from ovenbird.host.wire.openflow import Connection, own_changes_s
@@ -108,11 +108,11 @@ class OpenFlowWatch:
                 self._new_counts, self._counted_s = await self._count(), time.monotonic()
 
     async def _count(self) -> FlowCounts:
-        before = await controller_state.usage(self._controller)
+        before = await state.usage(self._controller)
         async with Connection(self._socket(INTEGRATION_BRIDGE), bridge_state.OPENFLOW15) as bridge:
             by_table = await bridge_state.flow_counts(bridge)
         by_table[FIRST_TABLE] = self._chassis.flows.count  # without the agent's own
-        after = await controller_state.usage(self._controller)
+        after = await state.usage(self._controller)
         is_stable = before.is_settled and after.is_settled and before.installed_flows_kb == after.installed_flows_kb
         return FlowCounts(by_table=by_table, installed_kb=after.installed_flows_kb if is_stable else None)
 
@@ -129,7 +129,7 @@ class OpenFlowWatch:
 
     async def _reinstall(self) -> None:
         with suppress(*UNAVAILABLE):
-            can_reinstall = await controller_state.can_reinstall(self._controller)
+            can_reinstall = await state.can_reinstall(self._controller)
             if can_reinstall and await repairs.make(policy.FLOWS_CHANGED, self._controller):
                 _log.warning(SWITCH_REPAIRED, extra={"what": f"flows of {INTEGRATION_BRIDGE}"})
 
@@ -189,7 +189,7 @@ class OpenFlowWatch:
             return
         installation, listed = self._installation(), await self._listed()
         # ovn-controller lists a group as soon as it has sent it, and a large bundle takes seconds to commit.
-        if not (await controller_state.usage(self._controller)).is_settled:
+        if not (await state.usage(self._controller)).is_settled:
             return
         groups, meters = await self._read()
         present = {("group", key) for key in groups} | {("meter", key) for key in meters}

@@ -10,8 +10,8 @@ import logging
 import time
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.southbound import Southbound
-from ovenbird.host.chassis.southbound_rows import CLAIMED, PINNED
+from ovenbird.host.chassis.southbound.rows import CLAIMED, PINNED
+from ovenbird.host.chassis.southbound.source import Southbound
 from ovenbird.host.tunnels.checks import tunnel_ports
 from ovenbird.host.wire.neighbor_flows import message
 from ovenbird.host.wire.openflow import Connection

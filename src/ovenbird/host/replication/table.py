@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from ovenbird.host.chassis.southbound_rows import CLAIMED, SouthboundRows
+from ovenbird.host.chassis.southbound.rows import CLAIMED, SouthboundRows
 from ovenbird.host.conntrack.table import Conntrack
-from ovenbird.host.gateways.announcer import Announcer
+from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import Replica
-from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.replication.entries import NOTHING, RouterPort, Selection
 
 

@@ -2,7 +2,7 @@
 
 When a Linux bond changes its active member, it announces only its own addresses. The switches would keep sending
 everything else to the old member, so this module sends a frame from each MAC address that this host serves
-(`host.gateways.bonded_uplinks`).
+(`host.gateways.announcing.bonded_uplinks`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.model.reports.sections import BondReport
 from ovenbird.ovsdb import OvsdbError, Replica
 from ovenbird.plan.chassis import bonds as plan
-from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.tasks import first_of

@@ -7,8 +7,8 @@ section 7.2.4). Both are unicast while the next hop responds, and broadcast or m
 router's address, and each call sends at most one probe per target.
 
 The same socket type, bound to an uplink where it sees frames before Open vSwitch does, receives the replies to requests
-sent from a router's address (`host/gateways/next_hops.py`), and probes for address conflicts
-(`host/gateways/address_conflicts.py`).
+sent from a router's address (`host/gateways/announcing/confirmation.py`), and probes for address conflicts
+(`host/gateways/announcing/address_conflicts.py`).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from ovenbird.host.wire.packet_socket import (
     attach_filter,
     only_if,
 )
-from ovenbird.plan.gateway_host.address_conflicts import UNSPECIFIED
+from ovenbird.plan.gateway_host.announcing.address_conflicts import UNSPECIFIED
 
 ETH_P_ARP = 0x0806
 BROADCAST = b"\xff" * 6

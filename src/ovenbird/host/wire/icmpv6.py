@@ -11,7 +11,7 @@ from ipaddress import IPv6Address
 
 from ovenbird.host.wire.ip_packet import ETH_P_IPV6, checksum
 from ovenbird.model.ipv6 import derived_address6
-from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 
 ICMPV6 = 58
 NEIGHBOR_SOLICITATION, NEIGHBOR_ADVERTISEMENT = 135, 136

@@ -24,7 +24,7 @@ from typing import Self
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.process.command import run
 
 _log = logging.getLogger(__name__)

@@ -11,15 +11,15 @@ from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.arp_probe import Target
-from ovenbird.host.wire.next_hops import NextHops
+from ovenbird.host.wire.arp_prober import NextHops
 from ovenbird.host.workloads.declared_port import ObjectReader, ObjectWatch
 from ovenbird.model.cluster import Host
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import CheckResult
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateway_host.probing import Prober
-from ovenbird.plan.gateways.next_hops import hops_to_probe
+from ovenbird.plan.gateway_host.probes.arp import Prober
+from ovenbird.plan.gateways.routes.next_hops import hops_to_probe
 from ovenbird.plan.objects.names import localnet_port
 
 PROBE_S = 5.0

@@ -29,7 +29,7 @@ class CpuPressureReport:
     """The CPU pressure on a host."""
 
     waited_ms: int = 0
-    """The longest recent scheduling delay of ovs-vswitchd, rounded to a bucket (`plan.gateways.bfd`)."""
+    """The longest recent scheduling delay of ovs-vswitchd, rounded to a bucket (`plan.gateways.bfd_timers`)."""
     flaps: tuple[Flap, ...] = ()
 
 

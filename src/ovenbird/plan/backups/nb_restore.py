@@ -18,7 +18,7 @@ from ovenbird.model.versions import is_older
 from ovenbird.plan.adoption.inventory import DIGEST_KEY
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.election.leadership import CONTROL_UUID
-from ovenbird.plan.gateways.foreign_lists import PRIORITY_KEY, Member
+from ovenbird.plan.gateways.foreign.lists import PRIORITY_KEY, Member
 from ovenbird.plan.raft.election_timer import NORTHD_PROBE, has_foreign_northd_probe
 from ovenbird.plan.transfer import nb_import
 from ovenbird.plan.transfer.nb_batches import (

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.cluster import provider_bridge
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Router
-from ovenbird.plan.gateway_host.announcing import Announcement
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 
 TABLE = 111

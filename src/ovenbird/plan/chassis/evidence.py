@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import NORTHD, CheckResult, HostFacts, State
-from ovenbird.plan.gateways.health import BRIDGE, FLOWS, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.requirements import BRIDGE, FLOWS, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 
 DROPS = "drops"
 OPENFLOW_VERSION, TLS_KEYS = "OpenFlow version", "TLS keys"

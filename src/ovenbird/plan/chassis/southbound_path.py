@@ -6,7 +6,7 @@ gateway therefore serves a local copy, which it takes from its relay at that mom
 A copy must not be older than what ovn-controller has applied, because it would undo changes such as a new ACL
 (ADR 0052). Without a current copy, the gateway keeps the flows that it has, as in stock OVN.
 
-It leaves working members only when its last BFD peer has failed (`ovenbird.plan.gateway_host.pair`). The copy then
+It leaves working members only when its last BFD peer has failed (`plan.gateway_host.forwarding.pair`). The copy then
 omits that peer, until the controller has removed it from the routers' groups in SB itself.
 """
 

@@ -309,7 +309,7 @@ def _wanted_vlan_bridge(physnet: str, datapath: Datapath) -> WantedBridge:
 
 
 def _patch(here: str, there: str, mark: str) -> WantedPort:
-    # Named like OVN's, so that an isolated gateway blocks it with them (`host.gateways.bridge_rules`).
+    # Named like OVN's, so that an isolated gateway blocks it with them (`host.gateways.announcing.bridge_rules`).
     return WantedPort(name=f"patch-{here}-to-{there}", mark=mark, peer=f"patch-{there}-to-{here}")
 
 

@@ -1,4 +1,4 @@
-"""The steps that move VLAN networks from a provider bridge to their own (`host.chassis.vlan_bridges`). Pure."""
+"""The steps that move VLAN networks from a provider bridge to their own (`host.chassis.vlans.bridges`). Pure."""
 
 from __future__ import annotations
 

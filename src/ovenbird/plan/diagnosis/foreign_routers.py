@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from ovenbird.model.problems import first_few
 from ovenbird.plan.diagnosis.topology import Weakness, warning
-from ovenbird.plan.gateways.foreign_lists import ForeignPort
-from ovenbird.plan.gateways.foreign_states import probed_next_hops
+from ovenbird.plan.gateways.foreign.lists import ForeignPort
+from ovenbird.plan.gateways.foreign.states import probed_next_hops
 from ovenbird.plan.objects.inventory import InventoryView
 
 _DOCS = "see `ovenbird docs foreign-routers`"

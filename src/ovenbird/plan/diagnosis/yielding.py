@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from ovenbird.plan.diagnosis.topology import Weakness, warning
-from ovenbird.plan.status.autonomy import CentralDependency
+from ovenbird.plan.status.impact.autonomy import CentralDependency
 
 
 def yield_findings(dependencies: Iterable[CentralDependency]) -> Iterator[Weakness]:

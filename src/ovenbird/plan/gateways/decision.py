@@ -11,17 +11,19 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports import facts
-from ovenbird.plan.gateways import dead_next_hops, orders, partition, readiness, sessions
-from ovenbird.plan.gateways.assessment import RECHECK_S, SLOW_RECHECK_S, Assessment, assess
-from ovenbird.plan.gateways.dead_next_hops import HopKey, HopStatus
-from ovenbird.plan.gateways.health import Measurements
+from ovenbird.plan.gateways.health import partition, readiness, sessions
+from ovenbird.plan.gateways.health.assessment import RECHECK_S, SLOW_RECHECK_S, Assessment, assess
+from ovenbird.plan.gateways.health.checks import Measurements
+from ovenbird.plan.gateways.health.partition import Pair, Partition, PartitionState, chassis_states
+from ovenbird.plan.gateways.health.readiness import ReadinessState
+from ovenbird.plan.gateways.health.sessions import Sessions
 from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.members import conditions_of
-from ovenbird.plan.gateways.orders import Orders, Promotion
-from ovenbird.plan.gateways.partition import Pair, Partition, PartitionState
-from ovenbird.plan.gateways.readiness import ReadinessState
-from ovenbird.plan.gateways.sessions import Sessions
-from ovenbird.plan.gateways.snapshot import Snapshot, chassis_states, workload_hop_state
+from ovenbird.plan.gateways.order import orders
+from ovenbird.plan.gateways.order.members import conditions_of
+from ovenbird.plan.gateways.order.orders import Orders, Promotion
+from ovenbird.plan.gateways.routes import ecmp
+from ovenbird.plan.gateways.routes.ecmp import HopKey, HopStatus
+from ovenbird.plan.gateways.snapshot import Snapshot, workload_hop_state
 from ovenbird.plan.objects.rows import Placement
 
 CONFIRM_EVERY_S = 1.0
@@ -128,7 +130,7 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     ordered, promotions = orders.advance(before.orders, conditions, now_s)
 
     reported = _next_hop_states(snapshot, assessment, gateways.dead)
-    next_hops = dead_next_hops.evaluate(reported, before.next_hops, now_s, hold_down, snapshot.ports.alternatives)
+    next_hops = ecmp.evaluate(reported, before.next_hops, now_s, hold_down, snapshot.ports.alternatives)
     placement = replace(ordered.placement, unreachable_hops=_withdrawn_by_port(next_hops))
 
     state = State(

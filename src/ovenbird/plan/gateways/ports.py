@@ -6,13 +6,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Port, Router
-from ovenbird.plan.gateways.dead_next_hops import Alternatives, HopKey, alternatives, shared_hops, workload_hops
-from ovenbird.plan.gateways.failback import DEFAULT_DELAY_S, Failback
-from ovenbird.plan.gateways.foreign_lists import ForeignPort
-from ovenbird.plan.gateways.foreign_states import probed_next_hops
-from ovenbird.plan.gateways.health import Requirements
-from ovenbird.plan.gateways.next_hops import requirements_of
-from ovenbird.plan.gateways.placement import RouterNeed
+from ovenbird.plan.gateways.foreign.lists import ForeignPort
+from ovenbird.plan.gateways.foreign.states import probed_next_hops
+from ovenbird.plan.gateways.requirements import Requirements, RouterNeed
+from ovenbird.plan.gateways.routes.ecmp import Alternatives, HopKey, alternatives, shared_hops, workload_hops
+from ovenbird.plan.gateways.routes.next_hops import requirements_of
+from ovenbird.plan.gateways.values import DEFAULT_DELAY_S, Failback
 from ovenbird.plan.objects.gateway_ports import (
     ACTIVE_ACTIVE,
     SHARED,

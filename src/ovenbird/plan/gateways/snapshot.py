@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.reports.facts import CONNECTED, NO_FACTS, HostFacts, State
+from ovenbird.model.reports.facts import CONNECTED, HostFacts, State
 from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.reports.sections import TunnelsReport
-from ovenbird.plan.gateways import partition
-from ovenbird.plan.gateways.bfd import BfdEndpoint
-from ovenbird.plan.gateways.dead_next_hops import workload_state
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.health import Measurements, corroborated
-from ovenbird.plan.gateways.path_loss import Path
-from ovenbird.plan.gateways.placement import is_eligible
 from ovenbird.plan.gateways.ports import Ports
+from ovenbird.plan.gateways.requirements import is_eligible
+from ovenbird.plan.gateways.routes.ecmp import workload_state
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.objects.rows import Gateway
 
 
@@ -97,56 +93,11 @@ def gateway_hosts(cluster: Cluster, reports: Reports) -> tuple[Gateway, ...]:
     return tuple(gateways)
 
 
-def measurements(cluster: Cluster, reports: Reports) -> tuple[Measurements, ...]:
-    """Return the results of each gateway's health checks."""
-    gateways = []
-    for host in cluster.hosts:
-        if Role.GATEWAY in host.roles:
-            report = reports.get(host.name)
-            reported = report.facts.fitness.by_physnet() if report is not None else {}
-            checked = host.physnets.union(reported.keys() & host.bridge_mappings.keys())
-            physnets = {physnet: reported.get(physnet, {}) for physnet in sorted(checked)}
-            is_fresh = report is not None and report.is_fresh
-            gateways.append(Measurements(name=host.name, is_fresh=is_fresh, physnets=physnets))
-    return corroborated(gateways)
-
-
 def current_facts(reports: Reports) -> dict[str, HostFacts]:
     """Return the reports that are recent enough to move a router."""
     return {
         name: report.facts for name, report in reports.items() if is_reporting(report.heartbeat_age_s, REPORT_VALID_S)
     }
-
-
-def bfd_endpoints(reports: Reports) -> Iterator[BfdEndpoint]:
-    """Yield both ends of every reported BFD session."""
-    for name, report in reports.items():
-        has_heartbeat = report.has_heartbeat
-        for peer, is_up in report.facts.bfd_up.items():
-            yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=has_heartbeat)
-
-
-def chassis_states(snapshot: Snapshot, needed: Collection[str] = ()) -> tuple[partition.Host, ...]:
-    """Return the state of every chassis, including its BFD view of the others. Routers depend on the `needed` ones."""
-    states = []
-    for host in snapshot.cluster.hosts:
-        if not host.is_chassis:
-            continue
-        report = snapshot.reports.get(host.name)
-        facts = report.facts if report is not None else NO_FACTS
-        states.append(
-            partition.Host(
-                name=host.name,
-                is_gateway=Role.GATEWAY in host.roles,
-                heartbeat_age_s=report.heartbeat_age_s if report is not None else None,
-                confirms=snapshot.confirms.get(host.name),
-                matters=host.name in needed,
-                bfd=facts.bfd_up,
-                is_held=facts.held is not False,
-                failed_peer=facts.southbound.failed_peer if facts.southbound else "",
-            )
-        )
-    return tuple(states)
 
 
 def answers_probes(host: str, reports: Mapping[str, TunnelsReport | None]) -> bool | None:
@@ -217,26 +168,6 @@ def eligible_gateways(ports: Ports, port: str, hosts: Collection[Gateway]) -> fr
     if port in ports.declared:
         return frozenset(host.name for host in hosts if is_eligible(host, ports.declared[port].need))
     return frozenset(ports.foreign[port].gateways.owner_order)
-
-
-def paths(snapshot: Snapshot) -> dict[str, Path]:
-    """Return the path of each managed gateway port. Ports that move together share one."""
-    ports = snapshot.ports
-    hosts = gateway_hosts(snapshot.cluster, snapshot.reports)
-    senders = snapshot.senders()
-    by_first_port: dict[str, Path] = {}
-    for name, requirements in ports.requirements.items():
-        vlans = ports.declared[name].vlans if name in ports.declared else frozenset()
-        path = Path(
-            need=requirements,
-            gateways=eligible_gateways(ports, name, hosts),
-            senders=senders.get(name, frozenset()),
-            vlans=vlans,
-            macs=frozenset({ports.rows[name].mac}),
-        )
-        first_port = ports.groups[name][0]
-        by_first_port[first_port] = by_first_port.get(first_port, path) | path
-    return {name: by_first_port[ports.groups[name][0]] for name in ports.requirements}
 
 
 def workload_hop_state(snapshot: Snapshot, dead: Collection[str], port: str) -> State | None:

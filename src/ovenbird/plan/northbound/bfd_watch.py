@@ -1,9 +1,10 @@
 """Rows that keep BFD running between gateways that were removed from each other's HA chassis groups.
 
 BFD runs only between members of a group, and without it the end of a partition cannot be detected. While a pair is
-partitioned (`plan.gateways.partition`), each external network of the physical network gets a port of type "external"
-that refers to a group of all its gateways. ovn-northd copies the group to SB because of the port, and no chassis claims
-a port that has no address. These rows forward no traffic and are deleted once the pair shares its groups again.
+partitioned (`plan.gateways.health.partition`), each external network of the physical network gets a port of type
+"external" that refers to a group of all its gateways. ovn-northd copies the group to SB because of the port, and no
+chassis claims a port that has no address. These rows forward no traffic and are deleted once the pair shares its groups
+again.
 
 Foreign routers may have no declared network, so their port is on a switch of its own.
 """

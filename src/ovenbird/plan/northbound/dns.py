@@ -91,7 +91,7 @@ def _router_rules(declared: Declared, router: str, capabilities: Capabilities) -
         yield _rule(declared, "QoS", response, Parent("Logical_Switch", switch, "qos_rules"))
     else:
         # OVN turns the query into its response, which keeps the mark. Other queries keep it too, and so need
-        # `host.tunnels.next_hops`, which cannot work with the tunnels of OVN 25.03: they have a local address.
+        # `host.tunnels.userspace_routes`, which cannot work with the tunnels of OVN 25.03: they have a local address.
         query = {
             "match": f'outport == "{port}" && udp.dst == 53',
             "action": "allow",

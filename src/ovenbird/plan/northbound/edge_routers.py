@@ -26,7 +26,7 @@ from typing import Any
 from ovenbird.model.addresses import derived_mac, parse_address, parse_subnet
 from ovenbird.model.ipv6 import PREFIX_LEN, is_link_local, is_within
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Network, Router
-from ovenbird.plan.gateways.dead_next_hops import installed
+from ovenbird.plan.gateways.routes.ecmp import installed
 from ovenbird.plan.northbound.qos import limits_inbound, mtu_options, qos_rows
 from ovenbird.plan.northbound.reply_routes import internal_traffic_policy, next_hop_error_rows, spreading_policies
 from ovenbird.plan.objects import names

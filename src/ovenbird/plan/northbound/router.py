@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ovenbird.model.ipv6 import PREFIX_LEN
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Router
-from ovenbird.plan.gateways.dead_next_hops import dead_hops_of, installed
+from ovenbird.plan.gateways.routes.ecmp import dead_hops_of, installed
 from ovenbird.plan.northbound.edge_routers import (
     ANYWHERE,
     ANYWHERE6,

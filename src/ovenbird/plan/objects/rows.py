@@ -201,9 +201,9 @@ class Placement:
     watched: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Physical network -> all its gateways, while some of them are partitioned."""
     partitioned: frozenset[str] = frozenset()
-    """Pairs of gateways that must not share a group, in the format of `ovenbird.plan.gateways.partition`."""
+    """Pairs of gateways that must not share a group, in the format of `ovenbird.plan.gateways.health.partition`."""
     unreachable_hops: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """router -> next hops of its static routes that do not answer the gateway (`plan.gateways.dead_next_hops`)."""
+    """router -> next hops of its static routes that do not answer the gateway (`plan.gateways.routes.ecmp`)."""
 
     def preferred_gateway(self, router: str) -> str:
         """Return a router's preferred gateway, or "" if it has none."""

@@ -14,7 +14,7 @@ from functools import lru_cache
 from ipaddress import ip_address
 
 from ovenbird.plan.conntrack.entries import TCP, UDP, Entry, parse_entry
-from ovenbird.plan.gateway_host.announcing import Ingress
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 
 DNAT, SNAT = 1, 2
 MAX_LINE = 400

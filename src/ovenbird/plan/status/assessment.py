@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from ovenbird.model.reports.facts import NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting, is_silent
-from ovenbird.plan.gateways.foreign_states import FOREIGN_KIND
-from ovenbird.plan.gateways.partition import parse_partitions
+from ovenbird.plan.gateways.foreign.states import FOREIGN_KIND
+from ovenbird.plan.gateways.health.partition import parse_partitions
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels, sessions_needed
 from ovenbird.plan.status.certificates import certificate_problems
 from ovenbird.plan.status.clients import client_reasons, client_warnings

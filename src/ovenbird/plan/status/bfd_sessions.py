@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import combinations, product
 
 from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, is_reporting
-from ovenbird.plan.gateways.bfd import BfdEndpoint, dead_peers
-from ovenbird.plan.gateways.health import OVS_VSWITCHD
+from ovenbird.plan.gateways.health.bfd_vote import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.requirements import OVS_VSWITCHD
 from ovenbird.plan.status.observation import RouterView, Snapshot
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
-from ovenbird.plan.gateways.health import BRIDGE, FLOWS, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.requirements import BRIDGE, FLOWS, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 from ovenbird.plan.status.reason import Reason
 
 

@@ -17,8 +17,8 @@ from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetVie
 from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
-from ovenbird.plan.status.autonomy import CentralDependency
 from ovenbird.plan.status.clients import Need
+from ovenbird.plan.status.impact.autonomy import CentralDependency
 from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 
@@ -410,7 +410,7 @@ class Snapshot:
     drained: frozenset[str] = frozenset()
     """Gateways that an operator has drained."""
     apart: frozenset[str] = frozenset()
-    """Pairs of gateways that are kept out of the same group (`ovenbird.plan.gateways.partition`)."""
+    """Pairs of gateways that are kept out of the same group (`ovenbird.plan.gateways.health.partition`)."""
     problems: tuple[Problem, ...] | None = ()
     """Objects that cannot be realised; None if the active controller's host does not report."""
     clock_ahead_s: Mapping[str, float] = field(default_factory=dict)

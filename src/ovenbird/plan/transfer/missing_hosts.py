@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.gateways.foreign_lists import REMOVED_PREFIX
+from ovenbird.plan.gateways.foreign.lists import REMOVED_PREFIX
 from ovenbird.plan.transfer.nb_import import pairs
 
 Rows = Sequence[tuple[str, Mapping[str, Any]]]

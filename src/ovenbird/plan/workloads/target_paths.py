@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.load_balancers import Exclusion, Listener
-from ovenbird.plan.gateways.sessions import RETURN_S
+from ovenbird.plan.gateways.health.sessions import RETURN_S
 
 CONFIRM_S = 1.0
 """How long a BFD session must be down. By then, a gateway that is cut off itself has lost its routers."""

@@ -34,8 +34,9 @@ ARP_OVERLAP_MS = 3500.0
 """How long two gateways may answer ARP for the same address.
 
 In a planned move, the old gateway answers until the new one has taken over and the sending hosts have switched. This
-usually takes half a second, and at most the agents' timeout on a busy machine (`ovenbird.host.gateways.planned_move`).
-A longer overlap means that both gateways consider themselves active.
+usually takes half a second, and at most the agents' timeout on a busy machine
+(`ovenbird.host.gateways.forwarding.planned_move`). A longer overlap means that both gateways consider themselves
+active.
 """
 ISOLATED_LOSS_RATIO = 0.001
 """Tolerated ratio of isolated lost packets. Two consecutive losses count as an outage.

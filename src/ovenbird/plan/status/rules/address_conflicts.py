@@ -1,4 +1,4 @@
-"""Health rules for external addresses, based on the gateways' probes (`plan.gateway_host.address_conflicts`). Pure."""
+"""Health rules for external addresses, based on the gateways' address conflict probes. Pure."""
 
 from __future__ import annotations
 

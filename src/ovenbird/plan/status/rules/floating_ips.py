@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from ovenbird.model.objects.kinds import FloatingIP, Key
 from ovenbird.model.reports.facts import State
-from ovenbird.plan.gateways.health import NEXT_HOP
+from ovenbird.plan.gateways.requirements import NEXT_HOP
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.virtual_ips import virtual_ips_of
 from ovenbird.plan.status.observation import CutOffFloatingIP, Report

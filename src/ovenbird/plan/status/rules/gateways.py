@@ -14,10 +14,10 @@ from ovenbird.model.reports.facts import NO_FACTS, HostFacts, State
 from ovenbird.model.reports.loss import NO_LOSS
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
-from ovenbird.plan.gateways import bfd
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.partition import PairFault, parse_partitions
-from ovenbird.plan.gateways.path_loss import has_loss, own_losses, uplink_loss
+from ovenbird.plan.gateways import bfd_timers
+from ovenbird.plan.gateways.health.loss import has_loss, own_losses, uplink_loss
+from ovenbird.plan.gateways.health.partition import PairFault, parse_partitions
+from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
 from ovenbird.plan.status.rules.ip_paths import ip_path_findings
@@ -87,7 +87,7 @@ def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
 
 def bfd_warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Iterator[StatusFinding]:
     """Yield the hosts that are too busy for the BFD timers."""
-    for host, message in bfd.warnings(cluster, pressures, now_s):
+    for host, message in bfd_timers.warnings(cluster, pressures, now_s):
         yield warning("bfd.busy_host", host, message)
 
 

@@ -9,7 +9,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import HostFacts, State
 from ovenbird.plan.chassis.evidence import DROPS, MOVE, OPENFLOW_VERSION, TLS_KEYS
-from ovenbird.plan.gateways.health import FLOWS
+from ovenbird.plan.gateways.requirements import FLOWS
 from ovenbird.plan.status.certificates import replace_ca_hint
 from ovenbird.plan.status.observation import MemberState, Reach, Report, Snapshot
 from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, because, degraded, unknown, warning

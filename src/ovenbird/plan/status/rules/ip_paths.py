@@ -1,4 +1,4 @@
-"""Health rules for the gateways' IP probes (`plan.gateways.ip_paths`). Pure."""
+"""Health rules for the gateways' IP probes (`plan.gateways.health.ip_paths`). Pure."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.ip_paths import IpPath, describe_failure
-from ovenbird.plan.gateways.health import BY_IPV6, NEXT_HOP
+from ovenbird.plan.gateways.requirements import BY_IPV6, NEXT_HOP
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, degraded, warning
 

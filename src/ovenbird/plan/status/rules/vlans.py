@@ -1,4 +1,4 @@
-"""The health rule for VLAN networks, based on the beacons that hosts exchange (`host.chassis.vlans`). Pure."""
+"""The health rule for VLAN networks, based on the beacons that hosts exchange (`host.chassis.vlans.beacons`). Pure."""
 
 from __future__ import annotations
 

@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from ovenbird.controller.events import GATEWAY_UNFIT, GATEWAYS_APART
 from ovenbird.model.errors import Timeout
-from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.status.outage_estimate import PREEMPTED, RESUMED
+from ovenbird.plan.gateways.values import Cause
+from ovenbird.plan.status.impact.outage_estimate import PREEMPTED, RESUMED
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.guarantees.ordinary.events import ACTIONS, UNMEASURED, setting
 from ovenbird_lab.drill.guarantees.ordinary.site import CENTRAL, GATEWAYS, Site

@@ -1,0 +1,1 @@
+"""Isolates the host's IP stack from forwarded traffic."""

@@ -1,0 +1,1 @@
+"""A chassis' access to SB, also while the central hosts are down."""

@@ -1,0 +1,1 @@
+"""The VLAN networks of one chassis."""

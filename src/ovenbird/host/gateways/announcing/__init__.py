@@ -1,0 +1,1 @@
+"""Announces and defends the addresses that a gateway serves."""

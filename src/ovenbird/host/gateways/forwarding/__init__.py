@@ -1,0 +1,1 @@
+"""The watchers and writers of a gateway's forwarding decision."""

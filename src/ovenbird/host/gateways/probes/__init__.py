@@ -1,0 +1,1 @@
+"""Sends a gateway's probes, and runs its health checks."""

@@ -1,0 +1,1 @@
+"""How a gateway tells the physical network which addresses it serves."""

@@ -1,0 +1,1 @@
+"""Whether a gateway may forward now, also without a controller."""

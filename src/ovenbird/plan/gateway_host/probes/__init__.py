@@ -1,0 +1,1 @@
+"""What a gateway probes, and what it concludes from the replies."""

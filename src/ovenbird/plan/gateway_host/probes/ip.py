@@ -1,0 +1,275 @@
+"""Schedules a gateway's IP probes on one physical network, and judges the replies (ADR 0055). Pure.
+
+A gateway probes each path on which it serves a router, once in a round. After a missed round it tries its other
+routers' addresses and the other targets too, and watches whether any other IP packet arrives. Times are monotonic.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from ovenbird.model.reports.ip_paths import IpPath
+from ovenbird.plan.gateway_host.probes.messages import IpNews
+from ovenbird.plan.gateways.health.trials import TRIAL_S
+from ovenbird.plan.gateways.requirements import BY_IPV6
+
+ROUND_S, JITTER_S = 0.5, 0.2
+"""Without jitter, one gateway could always be just ahead of another at a rate limiter."""
+REPLY_S = 0.6
+SILENT_ROUNDS, ANSWERED_ROUNDS = 5, 3
+MAX_SOURCES = 4
+PATHS_PER_ROUND = 8
+"""Further paths take turns."""
+TRAFFIC_S = 3.0
+"""For this long, another packet explains a silence. Retransmissions keep arriving for a while after a real failure."""
+RECOVERED_S = 3.0
+"""For this long, the end of a failure is reported to the other gateways."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Subject:
+    """What a gateway knows about a path now."""
+
+    targets: tuple[str, ...]
+    sources: tuple[str, ...]
+    """Addresses of the routers that it serves there, the latest arrival first."""
+    can_probe: bool
+    """False while another check explains any silence, and during a planned move."""
+    has_traffic: bool = False
+    """Whether other IP packets have arrived in this network since the last round. Only watched paths need it."""
+    answers_host: bool | None = None
+    """Whether a target answers the host's own pings now. Only a BGP neighbor is asked, and only while it is watched."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Probe:
+    """An ICMP echo request to send."""
+
+    path: str
+    source: str
+    target: str
+    number: int
+
+
+@dataclass(slots=True, eq=False)
+class _Round:
+    """The probes of one path that were sent together. A reply to any of them is enough."""
+
+    sent_s: float
+    probes: Sequence[Probe]
+    answered: set[int] = field(default_factory=set)
+
+
+@dataclass(slots=True, eq=False)
+class _Path:
+    subject: Subject
+    target: str
+    source: str = ""
+    source_count: int = 0
+    has_answered: bool = False
+    is_silent: bool = False
+    is_blocked: bool = False
+    pending: deque[_Round] = field(default_factory=deque)
+    outcomes: deque[bool] = field(default_factory=lambda: deque(maxlen=SILENT_ROUNDS))
+    """Whether each recent round was answered."""
+    rounds: int = 0
+    probed_s: float = -math.inf
+    has_failed: bool = False
+    """Whether it has been silent since it last worked, also with a router that has been away for a trial."""
+    failed_s: float = -math.inf
+    traffic_s: float = -math.inf
+    """When another packet last arrived since the last reply."""
+
+    @property
+    def is_active(self) -> bool:
+        return bool(self.subject.sources)
+
+    @property
+    def is_answered(self) -> bool:
+        return list(self.outcomes)[-ANSWERED_ROUNDS:] == [True] * ANSWERED_ROUNDS
+
+    @property
+    def has_missed_a_round(self) -> bool:
+        return self.is_silent or (bool(self.outcomes) and not self.outcomes[-1])
+
+    def interrupt(self) -> None:
+        """Discard the probes whose silence would prove nothing."""
+        self.pending.clear()
+        self.outcomes.clear()
+
+    def forget(self) -> None:
+        """Start a new measurement."""
+        self.interrupt()
+        self.is_silent = self.is_blocked = False
+
+    def count(self, sent: _Round) -> None:
+        """Record a round that is over."""
+        self.outcomes.append(bool(sent.answered))
+        if answered := next((probe for probe in sent.probes if probe.number in sent.answered), None):
+            self.source = (
+                answered.source if answered.source in self.subject.sources else self.source
+            )  # it may have left
+            self.target = answered.target
+            self.has_answered, self.is_silent, self.traffic_s = True, False, -math.inf
+        else:
+            self.is_silent |= len(self.outcomes) == SILENT_ROUNDS and not any(self.outcomes)
+
+    def update_times(self, now_s: float) -> None:
+        """Record when it last failed, and when other packets last arrived."""
+        if self.is_active:
+            self.has_failed = self.is_silent or (self.has_failed and not self.is_answered)
+            self.failed_s = now_s if self.has_failed else self.failed_s
+        elif now_s - self.failed_s >= TRIAL_S:
+            self.has_failed = False
+        self.traffic_s = now_s if self.subject.has_traffic else self.traffic_s
+
+    def next_pairs(self) -> list[tuple[str, str]]:
+        """Return the source and the target of each probe of the next round, the preferred one first."""
+        sources, targets = self.subject.sources, self.subject.targets
+        self.rounds += 1
+        if not self.has_missed_a_round:
+            # The latest arrival may be the router of a trial, for which only its own replies count.
+            return [(source, self.target) for source in dict.fromkeys((sources[0], self.source))]
+        count = max(len(sources), len(targets))
+        return [(sources[at % len(sources)], targets[(at + self.rounds) % len(targets)]) for at in range(count)]
+
+    def result(self, physnet: str) -> IpPath:
+        return IpPath(
+            physnet=physnet,
+            target=self.target,
+            source=self.source,
+            source_count=self.source_count,
+            is_active=self.is_active,
+            is_answered=self.is_answered,
+            is_silent=self.is_silent,
+            is_blocked=self.is_blocked,
+            has_answered=self.has_answered,
+        )
+
+
+class IpProber:
+    """The paths of one physical network. In each round, call `set_subjects`, `judge` and `due`."""
+
+    def __init__(self, physnet: str) -> None:
+        self.results: Mapping[str, IpPath] = {}
+        self._peers: Sequence[IpNews] = ()
+        self._physnet = physnet
+        self._paths: dict[str, _Path] = {}
+        self._number = 0
+
+    def set_subjects(self, subjects: Mapping[str, Subject]) -> None:
+        """Set the paths. Those with the same targets keep their state."""
+        paths = {}
+        for name, subject in subjects.items():
+            path = self._paths.get(name)
+            if path is None or path.subject.targets != subject.targets:
+                path = _Path(subject, subject.targets[0])
+            # A router that arrives needs a result of its own: the address of the others may be blocked.
+            if set(subject.sources) - set(path.subject.sources) and (path.is_silent or not path.is_active):
+                if path.is_active:
+                    path.has_failed, path.failed_s = False, -math.inf
+                path.forget()
+            elif not (subject.sources and subject.can_probe):
+                path.interrupt()
+            if subject.sources:
+                path.source = path.source if path.source in subject.sources else subject.sources[0]
+                # A router that leaves for a trial must not make the silence of the others weaker evidence.
+                path.source_count = max(len(subject.sources), path.source_count if path.is_silent else 0)
+            path.subject = subject
+            paths[name] = path
+        self._paths = paths
+
+    def interrupt(self) -> None:
+        """Discard the pending probes, because they or their replies may have been lost in this host."""
+        for path in self._paths.values():
+            path.interrupt()
+
+    def judge(self, replies: Collection[int], peers: Sequence[IpNews], now_s: float) -> None:
+        """Update `results` with the numbers of the replies that have arrived."""
+        self._peers = peers
+        for path in self._paths.values():
+            for sent in path.pending:
+                sent.answered.update(probe.number for probe in sent.probes if probe.number in replies)
+            while path.pending and (path.pending[0].answered or now_s - path.pending[0].sent_s >= REPLY_S):
+                path.count(path.pending.popleft())
+            path.update_times(now_s)
+
+        active = [path for path in self._paths.values() if path.is_active]
+        # If all targets stop together while traffic arrives in one network, the others are merely idle.
+        with_traffic = [path for path in active if now_s - path.traffic_s < TRAFFIC_S]
+        are_targets_silent = bool(with_traffic) and all(path.has_missed_a_round for path in active)
+        for path in active:
+            path.has_answered |= bool(path.subject.answers_host)
+            is_explained = are_targets_silent or path in with_traffic or path.subject.answers_host is False
+            path.is_blocked = path.is_silent and not is_explained
+
+        # A failure that the next gateway had too was not this one's.
+        for name in {name for peer in peers for name in peer.recovered} & self._paths.keys():
+            if not self._paths[name].is_active:
+                self._paths[name].forget()
+        known = ((name, path) for name, path in self._paths.items())
+        self.results = {
+            name: path.result(self._physnet)
+            for name, path in known
+            if path.is_active or path.is_silent or path.has_answered
+        }
+
+    @property
+    def watched(self) -> frozenset[str]:
+        """The paths whose replies have stopped. The caller looks for other evidence about them."""
+        return frozenset(name for name, path in self._paths.items() if path.is_active and path.has_missed_a_round)
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether no network with routers here passes IP packets, so that a failover helps or costs nothing."""
+        active = {name: result for name, result in self.results.items() if result.is_active}
+        working_elsewhere = {name for peer in self._peers for name in peer.working}
+        # This failover copies no connections, so a mere pause in the traffic is not enough for it.
+        is_idle = {name: path.traffic_s == -math.inf for name, path in self._paths.items()}
+        blocked = [name for name, result in active.items() if result.is_blocked and is_idle.get(name)]
+        is_proven = any(active[name].has_answered or name in working_elsewhere for name in blocked)
+        has_alternative = blocked == list(active) or not working_elsewhere.isdisjoint(blocked)
+        return is_proven and has_alternative and _networks(blocked) == _networks(active)
+
+    def news(self, now_s: float) -> IpNews:
+        """Return what the other gateways need to know."""
+        results = self.results.items()
+        working = [name for name, result in results if result.is_working]
+        was_blocked = any(result.is_blocked and result.has_answered and not result.is_active for _, result in results)
+        return IpNews(
+            recovered=tuple(name for name in working if now_s - self._paths[name].failed_s < RECOVERED_S),
+            working=tuple(working[:PATHS_PER_ROUND]),
+            is_blocked=self.is_blocked or was_blocked,
+        )
+
+    def due(self, now_s: float) -> list[Probe]:
+        """Return the probes of this round, and record them as sent."""
+        probed = [name for name, path in self._paths.items() if path.is_active and path.subject.can_probe]
+        probes = []
+        for name in sorted(probed, key=lambda name: self._paths[name].probed_s)[:PATHS_PER_ROUND]:
+            path = self._paths[name]
+            sent = [
+                Probe(path=name, source=source, target=target, number=self._next_number())
+                for source, target in path.next_pairs()
+            ]
+            path.pending.append(_Round(now_s, sent))
+            path.probed_s = now_s
+            probes += sent
+        return probes
+
+    def _next_number(self) -> int:
+        self._number = (self._number + 1) % (1 << 16)
+        return self._number
+
+
+def latest_sources(before: Sequence[str], served: Sequence[str]) -> tuple[str, ...]:
+    """Return the served addresses with the new ones first. `before` is the previous result."""
+    known, remaining = set(before), set(served)
+    return (*(address for address in served if address not in known), *(one for one in before if one in remaining))
+
+
+def _networks(paths: Collection[str]) -> set[str]:
+    return {name.removesuffix(BY_IPV6) for name in paths}

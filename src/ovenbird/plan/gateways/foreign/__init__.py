@@ -1,0 +1,1 @@
+"""The gateway lists of routers that other systems have created."""

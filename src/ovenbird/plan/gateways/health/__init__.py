@@ -1,0 +1,1 @@
+"""Judges which gateways are ready, dead, partitioned or avoided."""

@@ -1,0 +1,1 @@
+"""Decides the members of each gateway list, and their priorities."""

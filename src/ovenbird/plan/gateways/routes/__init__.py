@@ -1,0 +1,1 @@
+"""The next hops of routers, and the ECMP routes that are withdrawn."""

@@ -1,0 +1,1 @@
+"""What a move, a drain or an outage of the central hosts costs."""

@@ -1,0 +1,1 @@
+"""Failover, drains and returns of gateways."""

@@ -1,0 +1,1 @@
+"""Operations on hosts, their daemons and their access."""

@@ -1,0 +1,85 @@
+"""A hung daemon of any role is restarted. A slow one is not, and costs no traffic."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+from tests.lab.cluster.gateways.test_evidence import expect
+from tests.lab.cluster.gateways.test_failover import PORTS, outages_ms, traffic
+from tests.lab.cluster.site import GATEWAYS, OUTSIDE, Site, ping
+from tests.waiting import eventually_sync, stays_true
+
+from ovenbird.host.gateways.announcing.bridge_rules import BLOCKED, MUTED
+from ovenbird_lab.lab.faults import CpuQuota, Stop, heal, inject
+from ovenbird_lab.lab.faults.network import SwitchOutage
+from ovenbird_lab.lab.topology import PHYSNET
+
+pytestmark = pytest.mark.lab
+
+BULK = 3000
+
+
+def test_hung_vswitchd_of_a_compute_host_is_restarted(breakable: Site) -> None:
+    Stop(lab=breakable.lab, node="n1", daemon="vswitchd").inject()
+    assert not ping(breakable.workload("vm1"), OUTSIDE)
+    eventually_sync(lambda: ping(breakable.workload("vm1"), OUTSIDE), within_s=20)
+
+
+def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom(breakable: Site) -> None:
+    site = breakable
+    alone = [("c1", "nb"), ("n1", "ovn-controller")]
+    stops = [Stop(lab=site.lab, node=host, daemon=name) for host, name in alone]
+    relays = [Stop(lab=site.lab, node=host, daemon="ovnsb_relay") for host in GATEWAYS]
+    database = Stop(lab=site.lab, node="n2", daemon="ovsdb-server")
+    inject([*stops, *relays, database])
+    eventually_sync(lambda: not any(each.victim.is_alive for each in stops), within_s=20)
+    for host in GATEWAYS:
+        expect(site, "agent.repair_withheld", host, "same symptom")
+    assert all(each.victim.is_alive for each in relays)
+    if site.vswitch("n1", "Bridge", "name", where=["datapath_type=netdev"]):  # its restart would stop n2's traffic
+        expect(site, "agent.repair_withheld", "n2", "stop the host's traffic")
+        assert database.victim.is_alive
+    else:
+        eventually_sync(lambda: not database.victim.is_alive, within_s=10)
+    relays[0].heal()
+    eventually_sync(lambda: not relays[1].victim.is_alive, within_s=10)
+
+
+def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable: Site) -> None:
+    site = breakable
+
+    def is_muted(host):
+        bridge = site.lab.spec.cluster().host(host).bridge(PHYSNET)
+        flows = site.lab.node(host).run(["ovs-ofctl", "dump-flows", bridge]).checked().stdout
+        return MUTED in flows or BLOCKED in flows
+
+    outage = SwitchOutage(lab=site.lab)
+    outage.inject()
+    stays_true(lambda: not ping(site.workload("vm1"), OUTSIDE), for_s=3)
+    stays_true(lambda: not any(map(is_muted, GATEWAYS)), for_s=3)
+    Stop(lab=site.lab, node="g2", daemon="agent").inject()  # for all that g1 knows, g2 has taken over
+    eventually_sync(lambda: is_muted("g1"), within_s=5)
+
+
+@pytest.mark.destructive
+def test_busy_gateway_keeps_its_routers_and_a_drain_waits_for_a_busy_sender(site: Site) -> None:
+    active, standby = site.active("r1"), site.standby("r1")
+    busy = [site.lab.node(host).daemon("ovn-controller") for host in (active, "n1")]
+    ports = (f"-- lsp-add green x{n} -- lsp-set-addresses x{n} 0a:00:00:00:{n >> 8:x}:{n & 255:x}" for n in range(BULK))
+    with traffic(site) as load:
+        inject([CpuQuota(lab=site.lab, node=host, daemon="ovn-controller") for host in (active, "n1")])
+        began_ns = time.time_ns()
+        site.central().run(["ovn-nbctl", *" ".join(ports).split()], timeout_s=120).checked()
+        expect(site, "host.unknown", active, "too busy")
+        eventually_sync(lambda: any("n1" in one and "follow" in one for one in site.status()["warnings"]), within_s=10)
+        drain = site.cli("gateway", "drain", active, "--force")
+        assert drain.status == 0, drain
+        stays_true(lambda: site.bound_to(PORTS["r1"]) == active, for_s=20)
+        assert site.facts("n1")["daemons"]["ovn-controller"]["alive"] == "unknown", "it must still be busy"
+        ended_ns = time.time_ns()
+        outages = outages_ms(load.stop()[0], began_ns, ended_ns)
+    assert max(outages.values()) < 5000, outages
+    assert all(process.is_alive for process in busy)
+    heal(site.lab)
+    eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=40, every_s=0.5)

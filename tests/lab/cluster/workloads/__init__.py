@@ -1,0 +1,1 @@
+"""Ports, guests and their rules."""
