@@ -10,18 +10,18 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from tests.cache import CHECKOUT
-from tests.hosts import foreign_routers, test_containers, test_fencing_packages, test_guests, test_ipsec
+from tests.hosts import containers_support, fencing_packages_support, foreign_routers, guests_support, ipsec_support
 from tests.hosts.checkout import root_with_tools, wheels
 from tests.hosts.debs import SUFFIXES, build, of_commit
+from tests.hosts.host_network_firewall_support import PACEMAKER, SSH_ON_ETH0
 from tests.hosts.images import root_of, root_to_upgrade, root_with, root_with_all, root_with_file, root_with_ifupdown
 from tests.hosts.network_managers import MANAGERS
+from tests.hosts.pacemaker_commands_support import TOOLS as PACEMAKER_TOOLS
+from tests.hosts.package_contents_support import TOOLS
+from tests.hosts.package_upgrade_support import EARLIER
 from tests.hosts.pair import packages_of
-from tests.hosts.test_host_network_firewall import PACEMAKER, SSH_ON_ETH0
-from tests.hosts.test_pacemaker_commands import TOOLS as PACEMAKER_TOOLS
-from tests.hosts.test_package_contents import TOOLS
-from tests.hosts.test_package_upgrade import EARLIER
-from tests.hosts.test_upgrade import NEXT
-from tests.interfaces.monitoring.test_dashboard import grafana_types
+from tests.hosts.upgrade_support import NEXT
+from tests.interfaces.monitoring.dashboard_support import grafana_types
 
 
 def _host(release: str, *further: str) -> object:
@@ -40,17 +40,17 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "access databases debian_service machine priority reset": lambda _: _host("bookworm"),
     "adoption take_over": lambda _: _host("trixie"),
     "adoption_clouds incus_ovn neutron": lambda _: (build(foreign_routers.RELEASE), foreign_routers.root()),
-    "containers": lambda _: _host("trixie", *test_containers.PACKAGES),
+    "containers": lambda _: _host("trixie", *containers_support.PACKAGES),
     "conversion failover_times manual pacemaker production_layout": lambda _: _pair("bookworm"),
     "debian13": lambda _: root_with_tools("trixie"),
     "fencing two_hosts two_hosts_traffic": _pair,
-    "fencing_packages": lambda _: test_fencing_packages.root(),
-    "guests": lambda _: _host("trixie", *test_guests.PACKAGES),
+    "fencing_packages": lambda _: fencing_packages_support.root(),
+    "guests": lambda _: _host("trixie", *guests_support.PACKAGES),
     "host_network_address": lambda _: _host("bookworm", *SSH_ON_ETH0),
-    "host_network_boot": lambda _: (_host("bookworm"), _host("trixie", *test_guests.PACKAGES), root_with_ifupdown()),
+    "host_network_boot": lambda _: (_host("bookworm"), _host("trixie", *guests_support.PACKAGES), root_with_ifupdown()),
     "host_network_firewall": lambda release: [_host(release, *SSH_ON_ETH0, *more) for more in ((), PACEMAKER)],
     "host_network_managers": lambda release: [_host(release, *one.packages) for one in MANAGERS.values()],
-    "ipsec": lambda _: [_host(release, *further) for release, further in test_ipsec.INSTALLED.items()],
+    "ipsec": lambda _: [_host(release, *further) for release, further in ipsec_support.INSTALLED.items()],
     "other_systems wheel": lambda _: (_host("bookworm"), wheels("bookworm")),
     "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
     "package": lambda release: (build(release), root_of(release)),

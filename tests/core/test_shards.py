@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -171,3 +172,9 @@ def test_only_a_pass_on_the_same_sources_is_skipped(tmp_path: Path, monkeypatch)
     Run(parallel=1).run([Job("long", ["touch", "edited_meanwhile.py"])])
     Path("edited_meanwhile.py").unlink()
     assert left() == "long\nquiet\n"
+
+
+def test_no_test_file_imports_another() -> None:
+    imports = re.compile(r"^from tests\.[\w.]+(\.test_\w+ import| import .*\btest_)", re.M)
+    files = (*ROOT.glob("tests/**/*.py"), *ROOT.glob("bench/*.py"))
+    assert [file.name for file in files if imports.search(file.read_text())] == [], "move it to a NAME_support.py"

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 from tests.cache import CHECKOUT
+from tests.hosts.containers_support import PACKAGES
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
-PACKAGES = ("incus-base", "lxc", "busybox-static")
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 ADDRESS = "192.168.1.30"

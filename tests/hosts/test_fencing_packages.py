@@ -6,23 +6,14 @@ import os
 from pathlib import Path
 
 import pytest
-from tests.core.pacemaker.test_site import TWO
-from tests.hosts.images import root_with
+from tests.core.pacemaker.site_support import TWO
+from tests.hosts.fencing_packages_support import PACKAGES, root
 
 from ovenbird.model.errors import Down
 from ovenbird.pacemaker import fencing
-from ovenbird.plan.pacemaker.fencing import Fence, packages_of
+from ovenbird.plan.pacemaker.fencing import Fence
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
-AGENTS = (
-    *("ipmilan", "idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilanplus", "redfish", "ilo", "ilo2", "ilo5_ssh"),
-    *("apc_snmp", "tripplite_snmp", "epsr2", "lindypdu", "zvmip", "xvm"),
-)
-PACKAGES = {program: package for name in AGENTS for program, package in packages_of(f"fence_{name}", "13").items()}
-
-
-def root() -> Path:
-    return root_with("trixie", *sorted(set(PACKAGES.values())))
 
 
 def test_debian_13_has_each_agent_in_the_package_named_for_it() -> None:

@@ -8,9 +8,14 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
+from tests.hosts.host_network_firewall_support import (
+    Boot,
+    boot,  # noqa: F401
+    connects,
+    follow_advice,
+)
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.test_host_network_firewall import Boot, boot, connects, follow_advice  # noqa: F401
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.cache import CHECKOUT
-from tests.hosts import test_guests as guests
+from tests.hosts import guests_support as guests
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all, root_with_ifupdown
 from tests.hosts.machine import Machine, reboot

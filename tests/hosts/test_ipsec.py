@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
+from tests.hosts.host_network_firewall_support import join_command, refusal
 from tests.hosts.images import root_with_all
+from tests.hosts.ipsec_support import INSTALLED
 from tests.hosts.machine import Machine, boot, reboot
-from tests.hosts.test_host_network_firewall import join_command, refusal
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
-from ovenbird.host.ipsec.checks import PACKAGES
 from ovenbird.model.cluster import IpsecStage
 from ovenbird.plan.ipsec.stages import USERSPACE
 from ovenbird.plan.ipsec.xfrm import policy_changes, read_policies
@@ -24,7 +24,6 @@ pytestmark = [
     pytest.mark.timeout(1200),
     pytest.mark.skipif(Path("/sys/module/openvswitch").exists(), reason="nothing is refused on the kernel datapath"),
 ]
-INSTALLED = {"bookworm": (*PACKAGES, "ufw"), "trixie": (*PACKAGES, "firewalld")}
 FIREWALLS = ("ufw --force enable", "systemctl start firewalld")
 
 

@@ -18,7 +18,7 @@ from tests.cache import CHECKOUT
 from tests.hosts.checkout import wheels
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.test_wheel import INIT, OVENBIRD, RELEASE, is_healthy
+from tests.hosts.wheel_support import INIT, OVENBIRD, RELEASE, is_healthy
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 

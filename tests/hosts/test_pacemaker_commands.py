@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.images import root_with
+from tests.hosts.pacemaker_commands_support import TOOLS
 from tests.hosts.pair import AGENT
 
 from ovenbird.plan.pacemaker.commands import crm, pcs
@@ -18,7 +19,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 EMPTY = """<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0">\
 <configuration><crm_config/><nodes><node id="1" uname="h1"/><node id="2" uname="h2"/></nodes><resources/><constraints/>\
 </configuration><status/></cib>"""
-TOOLS = ("pcs", "crmsh", "pacemaker-cli-utils", "resource-agents", "fence-agents")
 SITE = Site(cluster="blue", hosts={"h1": "10.0.0.1", "h2": "10.0.0.2"}, address="10.0.0.100", prefix_length=24)
 
 _BMC = "username=ha password_script=/root/fence-password op monitor interval=60s"

@@ -13,17 +13,12 @@ import pytest
 from tests.hosts.debs import Packages
 from tests.hosts.images import SUPPORTED, root_of
 from tests.hosts.machine import Machine, reboot
+from tests.hosts.package_support import DEBIAN_UNITS, running
 from tests.hosts.trio import PACKAGE, UPLINKS, WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
-
-DEBIAN_UNITS = (
-    "openvswitch-switch", "ovsdb-server", "ovs-vswitchd", "ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb",
-    "ovn-northd", "ovn-host", "ovn-controller", "bird",
-)  # fmt: skip
-"""Debian's own units for the daemons that Ovenbird runs."""
 
 
 @pytest.fixture(scope="module", params=[*SUPPORTED, "unstable"])
@@ -44,13 +39,6 @@ def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires:
         yield made
     finally:
         made.remove()
-
-
-def running(machine: Machine) -> list[str]:
-    """Return those of Debian's own units that are active."""
-    units = [f"{name}.service" for name in DEBIAN_UNITS]
-    states = machine.run("systemctl", "is-active", *units).stdout.split()
-    return [unit for unit, state in zip(units, states, strict=True) if state == "active"]
 
 
 def test_installed_hosts_make_one_healthy_cluster_without_debians_units(trio: Trio) -> None:

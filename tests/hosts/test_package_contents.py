@@ -11,13 +11,13 @@ from tests.documentation import references
 from tests.hosts.debs import Packages
 from tests.hosts.images import SUPPORTED, root_with
 from tests.hosts.machine import Machine
+from tests.hosts.package_contents_support import TOOLS, await_healthy
 from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
-TOOLS = ("bash-completion", "fish", "logrotate", "man-db", "zsh")
 BROKEN = """
 mkdir -p /root/broken/DEBIAN && cd /root
 printf 'Package: ovenbird\nVersion: 99\nArchitecture: all\nMaintainer: a\nDescription: a\n' > broken/DEBIAN/control
@@ -46,10 +46,6 @@ def host(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires:
         yield made
     finally:
         made.remove()
-
-
-def await_healthy(host: Machine) -> None:
-    eventually_sync(lambda: host.run("ovenbird", "status").ok, within_s=180, every_s=1)
 
 
 def test_man_page_and_all_referenced_documentation_are_installed(host: Machine) -> None:

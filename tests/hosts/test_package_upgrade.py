@@ -11,14 +11,13 @@ import pytest
 from tests.hosts.debs import Packages, of_commit, version_of
 from tests.hosts.images import root_with_file
 from tests.hosts.machine import Machine, reboot
+from tests.hosts.package_upgrade_support import EARLIER
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
-EARLIER = "f4c3802c"
-"""Its daemons run in transient units, and all its builds have the version 0.1.0."""
 FLOWS = {"vm1": "192.168.2.13", "vm2": OUTSIDE, "vm3": "192.168.1.11"}
 SWITCH_UNITS = ("ovenbird-ovsdb-server.service", "ovenbird-ovs-vswitchd.service")
 

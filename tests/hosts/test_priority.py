@@ -5,7 +5,7 @@ import re
 import pytest
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.test_package_contents import await_healthy
+from tests.hosts.package_contents_support import await_healthy
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]

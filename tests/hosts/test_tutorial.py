@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.hosts.images import root_of
 from tests.hosts.manual import CENTRAL, INSTALL, Site
-from tests.lab.gateways.test_idle import LONG_S
+from tests.lab.gateways.idle_support import LONG_S
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]

@@ -20,6 +20,7 @@ from tests.hosts.debs import Packages
 from tests.hosts.images import SUITES, root_to_upgrade
 from tests.hosts.machine import BOOT_S, Machine, reboot
 from tests.hosts.trio import WORKLOADS, Trio
+from tests.hosts.upgrade_support import NEXT
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
@@ -28,7 +29,6 @@ from ovenbird_lab.drill.report.environment import machine as this_machine
 
 pytestmark = [pytest.mark.lab, pytest.mark.quiet, pytest.mark.timeout(3600)]
 
-NEXT = {"bookworm": "trixie", "trixie": "unstable"}
 NEWER = "/root/newer.deb"
 OPTIONS = (
     "--yes --no-install-recommends --option DPkg::Options::=--force-confold --option DPkg::Options::=--force-unsafe-io"

@@ -16,17 +16,15 @@ from tests.hosts.checkout import wheels
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.test_package import DEBIAN_UNITS, running
+from tests.hosts.package_support import DEBIAN_UNITS, running
 from tests.hosts.trio import PACKAGE
+from tests.hosts.wheel_support import INIT, OVENBIRD, RELEASE, is_healthy
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
-RELEASE = "bookworm"
 HOSTS = {"h1": 22, "h2": 23}
-OVENBIRD = "/opt/ovenbird/bin/ovenbird"
-INIT = (OVENBIRD, "init", "--uplink", "ext=eth1")
 DAEMONS = ("pgrep", "-l", "^(ovs-vswitchd|ovsdb-server|ovn-northd|ovn-controller)$")
 
 
@@ -58,10 +56,6 @@ def rules(host: Machine) -> list[str]:
     """Return the ids of the health rules that are firing."""
     output = host.run(OVENBIRD, "status", "-o", "json").stdout
     return [one["rule"] for one in json.loads(output or "{}").get("reasons", ())]
-
-
-def is_healthy(host: Machine) -> bool:
-    return host.run(OVENBIRD, "status").ok
 
 
 def test_wheel_host_is_set_up_despite_a_power_cut_and_is_uninstalled(hosts: list[Machine], packages: Packages) -> None:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
-from tests.lab.hosts.test_join import enter, ovenbird
-from tests.lab.hosts.test_one_card import DECLARED, FLOATING, OUTSIDE
+from tests.lab.hosts.join_support import enter, ovenbird
+from tests.lab.hosts.one_card_support import DECLARED, FLOATING, OUTSIDE
 from tests.lab.labs import Topology, await_healthy
 from tests.lab.site.layout import host_with
 from tests.waiting import eventually_sync

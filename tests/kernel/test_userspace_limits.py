@@ -10,8 +10,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from tests.lab.cluster.datagrams import Datagram, echoing, query, replies, responders
 from tests.lab.cluster.site import ADDRESS, DUAL_PUBLIC, FLOATING, OUTSIDE, OUTSIDE6, SMALL, Site, ping
-from tests.lab.cluster.workloads.test_rule_protocols import arrived
-from tests.lab.cluster.workloads.test_security_groups import attach
+from tests.lab.cluster.workloads.rule_protocols_support import arrived
+from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Stop

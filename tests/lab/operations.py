@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from tests.lab.hosts.test_join import OVENBIRD, ovenbird
+from tests.lab.hosts.join_support import OVENBIRD, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

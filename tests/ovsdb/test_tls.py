@@ -6,19 +6,11 @@ from dataclasses import replace
 import pytest
 import trustme
 from tests.ovsdb.servers import OvsdbServer, connection_error
+from tests.ovsdb.tls_support import identity
 from tests.waiting import eventually
 
 from ovenbird.ovsdb import Client, NotConnected, OvsdbError, Tls, Transaction, probe_server
 from ovenbird_lab.drill.watch.host_watch import parse_error_line
-
-
-def identity(directory, authority: trustme.CA, *names: str) -> Tls:
-    directory.mkdir()
-    certificate = authority.issue_cert(*names, common_name=names[0])
-    certificate.private_key_pem.write_to_path(str(directory / "key.pem"))
-    certificate.cert_chain_pems[0].write_to_path(str(directory / "cert.pem"))
-    authority.cert_pem.write_to_path(str(directory / "ca.pem"))
-    return Tls(directory / "key.pem", directory / "cert.pem", directory / "ca.pem")
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, ask
+from tests.core.admission.admission_support import BASE, applied, ask
 
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns

@@ -5,27 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, ask, refused
+from tests.core.admission.admission_support import BASE, applied, ask, refused
+from tests.core.admission.empty_lists_support import PING, SSH, WEB, group, network, port
 
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import SecurityGroup
 from ovenbird.plan.admission.admit import admit
 
-SSH = "{protocol: tcp, ports: [22], from: [10.9.9.9/32]}"
 OPEN_SSH = "{protocol: tcp, ports: [22], from: []}"
-PING, WEB = "{protocol: icmp}", "{protocol: tcp, ports: [80]}"
-
-
-def group(spec: str, name: str = "g") -> str:
-    return f"---\n{{kind: SecurityGroup, name: {name}, spec: {{{spec}}}}}\n"
-
-
-def port(fields: str = "", network: str = "blue", name: str = "p") -> str:
-    return f"---\n{{kind: Port, name: {name}, spec: {{network: {network}, {fields}}}}}\n"
-
-
-def network(fields: str = "") -> str:
-    return f"---\n{{kind: Network, name: green, spec: {{cidr: 10.0.0.0/24, router: r1, {fields}}}}}\n"
 
 
 EMPTIED = [

@@ -14,7 +14,7 @@ from typing import Any, get_args
 
 import pytest
 from pydantic import BaseModel, ValidationError
-from tests.core.admission.test_admission import applied, ask
+from tests.core.admission.admission_support import applied, ask
 
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import Document

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.core.admission.test_admission import applied, ask, refused, the
+from tests.core.admission.admission_support import applied, ask, refused, the
 from tests.core.samples import CONTEXT
 
 from ovenbird.model.objects.kinds import Key

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, ask, document, refused, the
+from tests.core.admission.admission_support import BASE, applied, ask, document, refused, the
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects.kinds import Key

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.admission.test_admission import applied, ask, refused
+from tests.core.admission.admission_support import applied, ask, refused
 
 SITE = """
 {kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, pool: [172.16.0.126-172.16.0.127]}}

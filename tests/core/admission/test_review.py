@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, ask
-from tests.core.admission.test_empty_lists import PING, group, network, port
+from tests.core.admission.admission_support import BASE, applied, ask
+from tests.core.admission.empty_lists_support import PING, group, network, port
 
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.plan.objects.inventory import Inventory

@@ -7,8 +7,8 @@ from itertools import product
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.core.admission.test_admission import BASE, applied, ask
-from tests.core.admission.test_empty_lists import PING, SSH, WEB, group, network, port
+from tests.core.admission.admission_support import BASE, applied, ask
+from tests.core.admission.empty_lists_support import PING, SSH, WEB, group, network, port
 
 from ovenbird.model.objects.security_groups import InRule
 from ovenbird.plan.objects.security_groups import exceeding

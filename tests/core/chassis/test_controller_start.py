@@ -5,7 +5,7 @@ from dataclasses import replace
 from os import getpid
 
 import pytest
-from tests.core.chassis.test_switch import COMPUTE, GATEWAY
+from tests.core.chassis.switch_support import COMPUTE, GATEWAY
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.chassis.controller_start import Progress, Stage, advance, wanted_wait_ms

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.core.chassis.test_switch import COMPUTE, GATEWAY, VM1, applied, wanted, with_port
+from tests.core.chassis.switch_support import COMPUTE, GATEWAY, VM1, applied, wanted, with_port
 
 from ovenbird.model.cluster import Bgp, tunnel_bridge
 from ovenbird.plan.chassis import switch

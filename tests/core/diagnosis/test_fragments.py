@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied
+from tests.core.admission.admission_support import BASE, applied
 
 from ovenbird.plan.diagnosis.datapath_limits import fragment_findings
 from ovenbird.plan.diagnosis.topology import Severity

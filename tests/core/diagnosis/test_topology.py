@@ -6,8 +6,8 @@ import shlex
 from dataclasses import replace
 
 import pytest
-from tests.core.admission.test_admission import applied
-from tests.core.status.test_health import FORMER, listed
+from tests.core.admission.admission_support import applied
+from tests.core.status.health_support import FORMER, listed
 
 from ovenbird.model.cluster import Access, Cluster, Host, Role
 from ovenbird.model.reports.facts import AccessReport, CertificateReport

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.core.drill.test_report_figures import run
+from tests.core.drill.report_figures_support import run
 from tests.core.run_records import FAULT_MS, at
 
 from ovenbird.model.errors import UserError

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.core.drill.test_invariants import event, final_with, run, write
+from tests.core.drill.invariants_support import event, final_with, run, write
 from tests.waiting import eventually
 
 from ovenbird.client.client import Client

@@ -3,29 +3,11 @@
 from dataclasses import replace
 
 import pytest
-from tests.core.run_records import DRILL, FAULT_MS, record, stream
+from tests.core.drill.goals_support import CRASH, measured, row
 
 from ovenbird_lab.drill.benchmarks import figures
 from ovenbird_lab.drill.benchmarks.goals import GOALS, HEADS, Goal, markdown, met, todo
 from ovenbird_lab.drill.catalogue.all import BY_NAME
-from ovenbird_lab.drill.judge.judge import judge
-from ovenbird_lab.drill.results.judged import judged
-
-CRASH = "ovs-vswitchd is killed on the active gateway"
-
-
-def measured(*outages_ms, **meta):
-    runs = []
-    for outage_ms in outages_ms:
-        made = record(stream("snat", (FAULT_MS, FAULT_MS + outage_ms)), stream("east-west"), **meta)
-        runs.append((made.meta, judged(made, DRILL, judge(made, DRILL.expect))))
-    return figures.measured(runs)
-
-
-def row(text, event):
-    return next(
-        [cell.strip() for cell in line.split("|")[1:-1]] for line in text.splitlines() if f"| {event} |" in line
-    )
 
 
 def test_every_goal_names_an_existing_drill_and_measurement():

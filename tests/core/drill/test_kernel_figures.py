@@ -2,7 +2,7 @@
 
 import json
 
-from tests.core.drill.test_goals import CRASH, measured, row
+from tests.core.drill.goals_support import CRASH, measured, row
 
 from ovenbird_lab.drill.benchmarks import figures, goals, kernel
 

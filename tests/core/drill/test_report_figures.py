@@ -7,7 +7,8 @@ from xml.etree import ElementTree
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.core.run_records import DRILL, FAULT_MS, at, record, stream, with_log_line
+from tests.core.drill.report_figures_support import run
+from tests.core.run_records import DRILL, FAULT_MS, at, record, with_log_line
 
 from ovenbird_lab.drill.benchmarks import figures
 from ovenbird_lab.drill.judge.judge import judge
@@ -16,12 +17,6 @@ from ovenbird_lab.drill.results.compare import compare
 from ovenbird_lab.drill.results.judged import Judged, judged
 from ovenbird_lab.drill.results.junit import junit
 from ovenbird_lab.drill.results.repeats import percentile, repeats, spread
-
-
-def run(outage_ms=650, *, drill=DRILL, **meta):
-    made = record(stream("snat", (FAULT_MS, FAULT_MS + outage_ms)), stream("east-west"), **meta)
-    return made.meta, judged(made, drill, judge(made, drill.expect), checker="0.2.0")
-
 
 # Repeats.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.core.drill.test_judge import END_MS, EXPECT, FAULT_MS, run, stream
+from tests.core.drill.judge_support import END_MS, EXPECT, FAULT_MS, run, stream
 
 from ovenbird_lab.drill.judge.expect import Effect
 from ovenbird_lab.drill.judge.invariants import check, unproven

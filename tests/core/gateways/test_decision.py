@@ -10,10 +10,10 @@ from tests.core.gateways.control_room import (
     foreign_port,
     gateway_list,
 )
+from tests.core.gateways.decision_support import THREE, TWO, losing, room_with, seeing
 
 from ovenbird.model.objects.kinds import Key, Route
 from ovenbird.model.reports.facts import BfdReport, CheckResult, GatewayHealthReport, SouthboundReport, State
-from ovenbird.model.reports.loss import Loss, LossReport
 from ovenbird.plan.gateways.decision import HealthChanged, PairChanged, RouteChanged
 from ovenbird.plan.gateways.foreign.states import MAX_OVERWRITES
 from ovenbird.plan.gateways.health.partition import PairFault
@@ -23,30 +23,7 @@ from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, UPLINK
 from ovenbird.plan.gateways.values import Cause
 
-TWO, THREE = ("g1", "g2"), ("g1", "g2", "g3")
 both_kinds = pytest.mark.parametrize("kind", ["declared", "foreign"])
-
-
-def room_with(kind, gateways=TWO, **settings):
-    """Return a cluster in which the router r has been on g1 for a while."""
-    if kind == "foreign":
-        room = ControlRoom(foreign=[foreign_port("r", gateway_list("list", gateways))], gateways=gateways)
-    else:
-        room = ControlRoom(declared_router("r", **settings), gateways=gateways)
-    room.run(100)
-    assert (room.order("r"), room.promotions, room.events, room.writes) == (gateways, [], [], 0)
-    return room
-
-
-def losing(percent):
-    """Return the report of a gateway whose tunnels lose this much."""
-    loss = Loss(percent, 0.9 * percent, 1.1 * percent)
-    checks = {"ext": {UPLINK: CheckResult(State.OK)}}
-    return {"fitness": GatewayHealthReport(physnets=checks, loss=LossReport(tunnels=loss))}
-
-
-def seeing(**sessions):
-    return {"bfd": tuple(BfdReport(chassis=peer, state="up" if is_up else "down") for peer, is_up in sessions.items())}
 
 
 @both_kinds

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from tests.core.gateways.control_room import RUNNING, ControlRoom, declared_router
-from tests.core.gateways.test_decision import losing, room_with, seeing
+from tests.core.gateways.decision_support import losing, room_with, seeing
 
 from ovenbird.model.cluster import Cluster, Timers
 from ovenbird.model.reports.facts import BfdReport, CheckResult, DaemonReport, GatewayHealthReport, State

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from tests.core.gateways.failback_support import ALL_HEALTHY, LONG_AGO, NAMES, R1
 
 from ovenbird.model.errors import Refused
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
@@ -23,11 +24,7 @@ from ovenbird.plan.gateways.order.rebalance import Assignment, Move, rebalance
 from ovenbird.plan.gateways.order.requests import drain_moves, rebalancing, single_move, undrain_moves
 from ovenbird.plan.gateways.values import Cause, Failback, Gateways, RouterState
 
-NAMES = ("g1", "g2", "g3")
-R1 = RouterState(name="r1", order=NAMES, eligible=frozenset(NAMES), preferred="g1", active="g1", delay_s=60)
-ALL_HEALTHY = Gateways(healthy_since_s=dict.fromkeys(NAMES, 0.0))
 LOST_S = 300.0
-LONG_AGO = FailbackState(changed_s=0.0, settled=True)
 
 
 def test_failover_reorders_and_keeps_the_preferred_gateway():

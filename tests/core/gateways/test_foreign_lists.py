@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.core.gateways.foreign_lists_support import HOSTS, listed, member, ordered
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.plan.gateways.foreign.lists import (
     TABLES,
     GatewayList,
-    Member,
     applied,
     edits,
     foreign_ports,
@@ -21,26 +21,12 @@ from ovenbird.plan.gateways.foreign.lists import (
 from ovenbird.plan.gateways.foreign.states import MAX_OVERWRITES, OVERWRITES_WITHIN_S, Dispute
 from ovenbird.plan.gateways.values import MAX_PRIORITY, Gateways
 
-HOSTS = ("g1", "g2", "g3", "g4")
 PRIORITIES = st.lists(
     st.one_of(st.integers(0, 5), st.integers(MAX_PRIORITY - 2, MAX_PRIORITY), st.integers(0, MAX_PRIORITY)),
     min_size=len(HOSTS),
     max_size=len(HOSTS),
 )
 ORDERS = st.permutations(HOSTS).flatmap(lambda hosts: st.integers(1, len(HOSTS)).map(lambda n: tuple(hosts[:n])))
-
-
-def member(host: str, priority: int, uuid: str = "") -> Member:
-    return Member(table="HA_Chassis", uuid=uuid or host, host=host, chassis_name=f"id-{host}", priority=priority)
-
-
-def listed(*priorities: int) -> GatewayList:
-    members = tuple(map(member, HOSTS, priorities))
-    return GatewayList(uuid="group", table="HA_Chassis_Group", column="ha_chassis", sb_name="group", members=members)
-
-
-def ordered(gateways: GatewayList, order: tuple[str, ...]) -> GatewayList:
-    return applied(gateways, edits(gateways, order))
 
 
 def written(gateways: GatewayList, host: str, priority: int) -> GatewayList:

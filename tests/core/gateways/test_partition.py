@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.core.gateways.partition_support import CONNECTED, CUT, G12, HOLD_DOWN, host, run
 
 from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, MISSED_HEARTBEAT_S, REPORT_VALID_S
 from ovenbird.plan.gateways.health.partition import (
@@ -26,17 +27,6 @@ from ovenbird.plan.gateways.health.partition import (
     parse_partitions,
     time_since_majority_s,
 )
-from ovenbird.plan.gateways.hysteresis import HoldDown
-
-HOLD_DOWN = HoldDown(first_s=8.0, longest_s=12.0)
-G12 = frozenset(("g1", "g2"))
-
-
-def host(name: str, *, heartbeat_age_s: float = 1.0, confirms: bool = True, matters: bool = True, **bfd: bool) -> Host:
-    is_gateway = name.startswith("g")
-    return Host(
-        name=name, is_gateway=is_gateway, heartbeat_age_s=heartbeat_age_s, confirms=confirms, bfd=bfd, matters=matters
-    )
 
 
 def keep(
@@ -45,15 +35,6 @@ def keep(
     return allowed_members(order, order if members is None else members, active, watch.partitions)
 
 
-def run(watch: PartitionState, hosts: Iterable[Host], *moments_s: float) -> PartitionState:
-    there = tuple(hosts)
-    for now_s in moments_s:
-        watch = evaluate(there, watch, now_s, HOLD_DOWN)
-    return watch
-
-
-CONNECTED = (host("g1", g2=True, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
-CUT = (host("g1", g2=False, n1=True), host("g2", g1=False, n1=True), host("n1", g1=True, g2=True))
 STEADY = run(PartitionState(), CONNECTED, 0.0, STEADY_S)
 """The state after both gateways have worked for a long time."""
 

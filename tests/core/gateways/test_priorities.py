@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 from tests.core.gateways.control_room import ControlRoom, declared_router, foreign_port, gateway_list
-from tests.core.gateways.test_decision import room_with, seeing
-from tests.core.gateways.test_foreign_lists import listed, ordered
+from tests.core.gateways.decision_support import room_with, seeing
+from tests.core.gateways.foreign_lists_support import listed, ordered
 
 from ovenbird.plan.gateways.foreign.lists import edits
 from ovenbird.plan.gateways.order.assignment import renumbered, schedule

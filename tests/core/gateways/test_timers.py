@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 from tests.core.gateways.control_room import ControlRoom, declared_router
-from tests.core.gateways.test_decision import room_with, seeing
-from tests.core.gateways.test_failback import ALL_HEALTHY, LONG_AGO, R1
-from tests.core.gateways.test_health import BAD, HOP, NEED, OK, ROUTE, UNKNOWN, Timeline, measured
-from tests.core.gateways.test_partition import CONNECTED, CUT, G12, HOLD_DOWN, host, run
+from tests.core.gateways.decision_support import room_with, seeing
+from tests.core.gateways.failback_support import ALL_HEALTHY, LONG_AGO, R1
+from tests.core.gateways.health_support import BAD, HOP, NEED, OK, ROUTE, UNKNOWN, Timeline, measured
+from tests.core.gateways.partition_support import CONNECTED, CUT, G12, HOLD_DOWN, host, run
 
 from ovenbird.model.objects.kinds import Route
 from ovenbird.model.reports.facts import CheckResult, State

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.core.admission.test_admission import BASE, document
+from tests.core.admission.admission_support import BASE, document
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import UserError

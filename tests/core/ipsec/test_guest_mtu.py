@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from tests.core.nb_memory import NbMemory
-from tests.core.workloads.test_inventory import admitted, declared, running
+from tests.core.workloads.inventory_support import admitted, declared, running
 
 from ovenbird.plan.ipsec.guest_mtu import guest_problems
 from ovenbird.plan.workloads.inventory import Kind, State, Workload

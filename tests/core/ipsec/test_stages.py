@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.status.test_health import healthy
+from tests.core.status.health_support import healthy
 
 from ovenbird.model.cluster import Cluster, IpsecStage
 from ovenbird.model.reports.facts import HostFacts

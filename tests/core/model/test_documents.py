@@ -9,10 +9,10 @@ import jsonschema
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.core.model.documents_support import SCHEMA, VALIDATOR, problems_of
 
-from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import parse_documents, render_documents
-from ovenbird.model.manifests.schema import json_schema
 from ovenbird.model.objects.kinds import (
     ExternalNetwork,
     FloatingIP,
@@ -29,14 +29,6 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
 PORT = "kind: Port\nname: p\nspec:\n  network: n\n"
 BALANCER = "kind: LoadBalancer\nname: l\nspec:\n  network: e\n  ports:\n"
 NETWORK = "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n"
-
-
-def problems_of(text: str) -> tuple[Problem, ...]:
-    with pytest.raises(UserError) as caught:
-        parse_documents(text, "f.yaml")
-    assert caught.value.code == "bad_input"
-    assert all(problem.file == "f.yaml" for problem in caught.value.problems)
-    return caught.value.problems
 
 
 def test_documents_record_their_line_numbers():
@@ -275,10 +267,6 @@ def test_ambiguous_strings_are_quoted(name: str):
 def test_schema_accepts_valid_documents(written: Written):
     document = {"kind": written.kind, "name": written.name, "spec": written.spec.model_dump(mode="json")}
     VALIDATOR.validate(document)
-
-
-SCHEMA = json_schema()
-VALIDATOR = jsonschema.Draft202012Validator(SCHEMA)
 
 
 def test_schema_is_valid_and_accepts_the_examples():

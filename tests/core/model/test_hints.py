@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
-from tests.core.model.test_documents import problems_of
-from tests.core.model.test_spellings import BALANCER, LIMIT, PORT, ROUTE, RULE, TCP, manifest, read
+from tests.core.model.documents_support import problems_of
+from tests.core.model.spellings_support import BALANCER, LIMIT, PORT, ROUTE, RULE, TCP, manifest, read
 
 CHECK = BALANCER % "health_check: {%s}"
 OUT = "SecurityGroup {out: [{%s}]}"

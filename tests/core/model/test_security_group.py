@@ -5,7 +5,7 @@ from __future__ import annotations
 import jsonschema
 import pytest
 import yaml
-from tests.core.model.test_documents import problems_of
+from tests.core.model.documents_support import problems_of
 
 from ovenbird.model.manifests.documents import parse_documents, render_documents, spec_to_json
 from ovenbird.model.manifests.schema import json_schema

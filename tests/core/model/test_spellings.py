@@ -6,29 +6,13 @@ import json
 from typing import Any
 
 import pytest
-from tests.core.model.test_documents import VALIDATOR, problems_of
+from tests.core.model.documents_support import VALIDATOR, problems_of
+from tests.core.model.spellings_support import BALANCER, LIMIT, PORT, ROUTE, RULE, TCP, manifest, read
 
 from ovenbird.model.input.yaml import load
 from ovenbird.model.manifests.cluster_file import parse_cluster
-from ovenbird.model.manifests.documents import Document, parse_documents, spec_to_json
+from ovenbird.model.manifests.documents import parse_documents, spec_to_json
 from ovenbird.model.objects.kinds import KINDS
-
-RULE = "SecurityGroup {in: [{%s}]}"
-TCP = RULE % "protocol: tcp, ports: %s"
-PORT = "Port {network: n, %s}"
-LIMIT = PORT % "qos: {in: %s}"
-BALANCER = "LoadBalancer {network: e, ports: [{port: 80, targets: [{port: a}]}], %s}"
-ROUTE = "Router {routes: [{to: %s, via: %s}]}"
-
-
-def manifest(short: str) -> str:
-    kind, _, spec = short.partition(" ")
-    return f"kind: {kind}\nname: x\nspec: {spec}\n"
-
-
-def read(short: str) -> Document:
-    (document,) = parse_documents(manifest(short))
-    return document
 
 
 def as_json(short: str) -> Any:

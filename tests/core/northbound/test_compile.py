@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import uuid
 from dataclasses import replace
-from typing import Any
 
 import pytest
+from tests.core.northbound.compile_support import only, rows_of
 from tests.core.samples import BLUE, CONTEXT, FIP1, PUBLIC, R1, SAMPLE, VM1, VM2, WEB, declared
 
 from ovenbird.model.objects.kinds import (
@@ -22,22 +22,12 @@ from ovenbird.model.objects.kinds import (
     RouterExternal,
     Target,
 )
-from ovenbird.plan.northbound.compile import CompileContext, compile_object
+from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS, ActualRow
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rows import NAMESPACE, OWNER, PREFERRED_KEY, NbRow, Placement, row_uuid
 
 COPP = ["Copp", "Meter", "Meter_Band"]
-
-
-def rows_of(*objects: Declared, key: Key, context: CompileContext = CONTEXT) -> list[NbRow]:
-    return list(compile_object(key, Inventory(objects), context))
-
-
-def only(rows: list[NbRow], table: str, **columns: Any) -> NbRow:
-    found = [row for row in rows if row.table == table and columns.items() <= row.columns.items()]
-    assert len(found) == 1, [(row.table, row.columns) for row in rows]
-    return found[0]
 
 
 def tables(rows: list[NbRow]) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.model.test_documents import problems_of
+from tests.core.model.documents_support import problems_of
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, SAMPLE, VM1, declared
 

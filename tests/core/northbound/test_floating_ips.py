@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.core.admission.test_admission import applied, the
-from tests.core.northbound.test_compile import only, rows_of
-from tests.core.northbound.test_multi_external import BEHIND, FLOATING, NETWORKS, PLACED, TWO, rows
+from tests.core.admission.admission_support import applied, the
+from tests.core.northbound.compile_support import only, rows_of
+from tests.core.northbound.multi_external_support import BEHIND, FLOATING, NETWORKS, PLACED, TWO, rows
 from tests.core.samples import FIP1, SAMPLE
 
 from ovenbird.model.objects.kinds import Key

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.northbound.test_ipv6 import (
+from tests.core.northbound.ipv6_support import (
     BLUE6,
     DUAL,
     FIP1_6,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.admission.test_admission import applied, ask, refused
-from tests.core.northbound.test_ipv6 import BLUE6, DUAL, FLOATING, SIX, changed, named, rows
+from tests.core.admission.admission_support import applied, ask, refused
+from tests.core.northbound.ipv6_support import BLUE6, DUAL, FLOATING, SIX, changed, named, rows
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, VM2, WEB
 
 from ovenbird.model.ipv6 import derived_address6

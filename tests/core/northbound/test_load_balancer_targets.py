@@ -6,7 +6,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, ask, refused, the
+from tests.core.admission.admission_support import BASE, applied, ask, refused, the
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT
 

@@ -6,55 +6,25 @@ from typing import Any
 
 import pytest
 import yaml
-from tests.core.admission.test_admission import applied, ask, document, refused, the
-from tests.core.model.test_documents import VALIDATOR
+from tests.core.admission.admission_support import applied, ask, document, refused, the
+from tests.core.model.documents_support import VALIDATOR
+from tests.core.northbound.multi_external_support import BEHIND, FLOATING, NETWORKS, PLACED, TWO, rows
 
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.gateways.ports import router_needs
-from ovenbird.plan.northbound.compile import CompileContext, compile_object
+from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 from ovenbird.plan.objects.inventory import Inventory
-from ovenbird.plan.objects.rows import NbRow, Placement
+from ovenbird.plan.objects.rows import NbRow
 
-NETWORKS = """\
-{kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254,
- pool: [172.16.0.100-172.16.0.109]}}
----
-{kind: ExternalNetwork, name: partner, spec: {physnet: dmz, cidr: 10.9.0.0/24, gateway: 10.9.0.254,
- pool: [10.9.0.10-10.9.0.19]}}
----
-{kind: ExternalNetwork, name: tiny, spec: {physnet: dmz, vlan: 7, cidr: 10.8.0.0/24, pool: [10.8.0.1-10.8.0.1]}}
-"""
 ONE = "{kind: Router, name: r1, spec: {external: {network: public}}}"
-TWO = "{kind: Router, name: r1, spec: {external: {network: public}, further: [{network: partner}]}}"
-BEHIND = """\
-{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24, router: r1}}
----
-{kind: Port, name: vm1, spec: {network: blue}}
----
-{kind: Port, name: vm2, spec: {network: blue}}
-"""
-FLOATING = """\
-{kind: FloatingIP, name: f1, spec: {network: public, port: vm1}}
----
-{kind: FloatingIP, name: f2, spec: {network: partner, port: vm2}}
-"""
-PLACED = CompileContext(
-    placement=Placement(
-        routers={"r1": (("g1", 100), ("g2", 90)), "r1_partner": (("g2", 100), ("g1", 90))},
-    )
-)
 
 
 def addresses(inventory: Inventory, name: str = "r1") -> dict[str, str]:
     return {port.network: port.address for port in gateway_ports_of(the(inventory, "Router", name))}
-
-
-def rows(inventory: Inventory, kind: str, name: str, table: str) -> list[NbRow]:
-    return [row for row in compile_object(Key(kind, name), inventory, PLACED) if row.table == table]
 
 
 def columns(found: list[NbRow], *names: str) -> set[tuple[Any, ...]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied, refused
+from tests.core.admission.admission_support import BASE, applied, refused
 from tests.core.samples import CONTEXT
 
 from ovenbird.model.objects.kinds import Key

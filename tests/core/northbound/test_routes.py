@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.core.admission.test_admission import applied, ask, refused, the
+from tests.core.admission.admission_support import applied, ask, refused, the
 
 from ovenbird.api.diagnosis.check import object_findings
 from ovenbird.controller.store.records import object_row

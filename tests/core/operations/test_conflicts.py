@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
 from dataclasses import replace
 from itertools import combinations, product
-from pathlib import Path
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.core.operations.conflicts_support import ALLOWED, DOWN
 
 from ovenbird.model.records.marks import OPERATIONS_MARK
 from ovenbird.model.records.operations import (
@@ -35,20 +34,6 @@ from ovenbird.plan.operations.progress import (
     preflight_problems,
     stuck_reason,
 )
-
-PAGE = Path(__file__).parents[3] / "docs/how-to/operations.md"
-DOWN = Activity.REMOVE_DOWN_HOST
-
-
-def documented_pairs() -> set[tuple[Activity, Activity]]:
-    """Return the pairs that the manual allows to run at the same time."""
-    rows = re.findall(r"^\| `([\w-]+)` \|.*\| (.*) \|$", PAGE.read_text().partition("| Activity |")[2], re.M)
-    assert {Activity(name) for name, _ in rows} == set(Activity) - {DOWN}
-    listed = {(Activity(name), Activity(other)) for name, text in rows for other in re.findall(r"`(.+?)`", text)}
-    return listed | {pair for other in Activity for pair in ((DOWN, other), (other, DOWN))}
-
-
-ALLOWED = documented_pairs()
 
 
 def running(activity: Activity = Activity.UPGRADE, host: str = "h1", **fields) -> Operation:

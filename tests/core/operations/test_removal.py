@@ -6,6 +6,7 @@ from dataclasses import replace
 from itertools import product
 
 import pytest
+from tests.core.operations.removal_support import BGP
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.objects.kinds import Cluster, Host
@@ -17,7 +18,6 @@ from ovenbird.plan.raft.quorum import Liveness, Voter
 from ovenbird.plan.raft.removal import member_removals, next_dead_member, removal_activity, server_ids, still_listed
 
 UP, DOWN, UNKNOWN = Liveness.UP, Liveness.DOWN, Liveness.UNKNOWN
-BGP = {"asn": 64512, "physnets": ["routed"], "neighbors": [{"address": "10.1.0.1", "asn": 64600, "password": "s3cret"}]}
 OLD = Host.model_validate(
     {"address": "10.0.0.3", "roles": ["central", "gateway"], "uplinks": {"ext": "eth1"}}
     | {"underlay_interface": "bond0", "tunnel_address": "10.0.1.3", "zone": "east", "weight": 7, "bgp": BGP}

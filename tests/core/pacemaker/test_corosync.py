@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.pacemaker.test_site import THREE, TWO
+from tests.core.pacemaker.site_support import THREE, TWO
 
 from ovenbird.pacemaker.shared import new_shared
 from ovenbird.plan.pacemaker.corosync import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.pacemaker.test_site import TWO
+from tests.core.pacemaker.site_support import TWO
 
 from ovenbird.model.errors import Refused
 from ovenbird.plan.pacemaker.external import check_external_pacemaker

@@ -7,8 +7,8 @@ from dataclasses import replace
 from xml.etree.ElementTree import fromstring
 
 import pytest
-from tests.core.pacemaker.test_resources import EMPTY, ids, value
-from tests.core.pacemaker.test_site import TWO
+from tests.core.pacemaker.resources_support import EMPTY, ids, value
+from tests.core.pacemaker.site_support import TWO
 
 from ovenbird.model.errors import UserError
 from ovenbird.pacemaker.fencing import configure_fencing

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from xml.etree.ElementTree import fromstring
 
-from tests.core.pacemaker.test_site import TWO
+from tests.core.pacemaker.resources_support import EMPTY, ids, value
+from tests.core.pacemaker.site_support import TWO
 
 from ovenbird.plan.pacemaker.resources import merged, without_our_resources
 
@@ -13,17 +14,6 @@ OTHERS = """<cib epoch="7"><configuration><crm_config><cluster_property_set id="
 <nvpair id="x" name="stonith-enabled" value="true"/></cluster_property_set></crm_config><nodes/>\
 <resources><primitive id="web" class="ocf" provider="heartbeat" type="apache"/></resources>\
 <constraints><rsc_location id="web-at-h1" rsc="web" node="h1" score="50"/></constraints></configuration></cib>"""
-EMPTY = "<cib><configuration><crm_config/><nodes/><resources/><constraints/></configuration></cib>"
-
-
-def ids(cib: str) -> set[str]:
-    root = fromstring(cib)
-    return {each.get("id", "") for name in ("resources", "constraints") for each in root.findall(f".//{name}/*")}
-
-
-def value(cib: str, name: str) -> str | None:
-    found = fromstring(cib).find(f".//nvpair[@name='{name}']")
-    return found.get("value") if found is not None else None
 
 
 def test_applying_twice_changes_nothing():

@@ -5,14 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from tests.core.pacemaker.site_support import THREE, TWO
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
-from ovenbird.plan.pacemaker.site import Site, check, node_number, prefix_length, site_on
-
-TWO = Site(cluster="blue", hosts={"h1": "10.0.0.1", "h2": "10.0.0.2"}, address="10.0.0.100", prefix_length=24)
-THREE = replace(TWO, hosts={**TWO.hosts, "h3": "10.0.0.3"})
+from ovenbird.plan.pacemaker.site import check, node_number, prefix_length, site_on
 
 
 def test_four_hosts_are_too_many():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.pacemaker.test_site import THREE, TWO
+from tests.core.pacemaker.site_support import THREE, TWO
 
 from ovenbird.model.errors import Refused
 from ovenbird.plan.pacemaker.corosync import check_name_is_free, witness_clients

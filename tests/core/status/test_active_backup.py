@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.status.test_health import F, L, database, healthy
-from tests.core.status.test_metrics import read
+from tests.core.status.health_support import F, L, database, healthy
+from tests.core.status.metrics_support import read
 
 from ovenbird.plan.status.assessment import evaluate_health
 from ovenbird.plan.status.rules.active_backup import MAX_LAG_S

@@ -9,8 +9,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.cache import CHECKOUT
-from tests.core.status.test_health import DEAD_G1, TRIGGERS, A, D, F, L, U, chassis, database, healthy, router, with_bfd
-from tests.core.status.test_pacemaker import FINE
+from tests.core.status.health_support import (
+    DEAD_G1,
+    TRIGGERS,
+    A,
+    D,
+    F,
+    L,
+    U,
+    chassis,
+    database,
+    healthy,
+    router,
+    with_bfd,
+)
+from tests.core.status.pacemaker_support import FINE
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.reports.facts import Withheld

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.core.samples import SAMPLE, declared
-from tests.core.status.test_conditions import measured, n1_down, running
-from tests.core.status.test_health import DEAD_G1, bfd, router, with_bfd
+from tests.core.status.conditions_support import measured, n1_down, running
+from tests.core.status.health_support import DEAD_G1, bfd, router, with_bfd
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects.kinds import Network

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.core.status.test_health import healthy
+from tests.core.status.health_support import healthy
 
 from ovenbird.model.reports.facts import GatewayHealthReport, HostFacts
 from ovenbird.model.reports.ip_paths import IpPath, describe_failure

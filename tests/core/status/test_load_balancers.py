@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.status.test_conditions import balanced, n1_down, running
-from tests.core.status.test_health import chassis
+from tests.core.status.conditions_support import balanced, n1_down, running
+from tests.core.status.health_support import chassis
 
 from ovenbird.plan.status.assessment import evaluate_health
 from ovenbird.plan.status.observation import Snapshot

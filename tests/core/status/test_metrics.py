@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.parser import text_string_to_metric_families
-from tests.core.status.test_conditions import REPORTS, balanced, measured, n1_down
-from tests.core.status.test_health import (
+from tests.core.status.conditions_support import REPORTS, balanced, measured, n1_down
+from tests.core.status.health_support import (
     ACTIVE,
     DEAD_G1,
     STANDBY,
@@ -27,48 +27,17 @@ from tests.core.status.test_health import (
     router,
     with_bfd,
 )
+from tests.core.status.metrics_support import read, seen_of
 
-from ovenbird.api.monitoring.local_stats import LocalStats
-from ovenbird.api.monitoring.metrics import CentralCollector, render_metrics
+from ovenbird.api.monitoring.metrics import render_metrics
 from ovenbird.api.monitoring.monitors import Failovers
 from ovenbird.controller.store.records import GatewayChangeRecord
-from ovenbird.plan.status.assessment import evaluate_health
 from ovenbird.plan.status.impact.outage_estimate import Estimate
-from ovenbird.plan.status.observation import Autonomy, Controller, GatewayHealthView, Problem, Snapshot
+from ovenbird.plan.status.observation import Autonomy, Controller, GatewayHealthView, Problem
 from ovenbird.plan.workloads.inventory import GatewayPort, WorkloadInventory
 
 ROOT = Path(__file__).parents[3]
 GATEWAYS = (Autonomy(name="g1", works_alone=True), Autonomy(name="g2", works_alone=True))
-OWN = LocalStats(
-    name="c1",
-    file_bytes={"nb": 1000},
-    free_bytes={"nb": 5_000_000},
-    backup_s=999_000,
-    expiry_s={"ca": 2e9, "host": 1.9e9},
-)
-
-
-def seen_of(snapshot: Snapshot) -> CentralCollector:
-    return CentralCollector(
-        snapshot=snapshot,
-        health=evaluate_health(snapshot),
-        own=OWN,
-        failovers={},
-        outage_ms={"failover": 1500},
-        versions={"n1": {"ovenbird": "0.1.0"}},
-        paused=False,
-    )
-
-
-def read(snapshot: Snapshot, **changes) -> dict[str, float]:
-    """Return every sample as Prometheus parses it, keyed by `name{label values}`."""
-    seen = seen_of(snapshot)
-    families = text_string_to_metric_families(render_metrics(replace(seen, **changes)).decode())
-    return {
-        f"{sample.name}{{{','.join(sample.labels.values())}}}": sample.value
-        for family in families
-        for sample in family.samples
-    }
 
 
 HEALTHY_SAMPLES = {

@@ -5,15 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from tests.core.status.pacemaker_support import FINE
 
 from ovenbird.plan.pacemaker.report import FailedFencing, PacemakerReport, read_witness_votes
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.status.rules.active_backup import pacemaker_rules
-
-FINE = PacemakerReport(
-    has_quorum=True, online=("h1", "h2"), offline=(), unclean=(), standby=(), promoted=("h1",), address_at="h1",
-    is_fencing=False, failed_fencing=None, in_maintenance=False, failures=(),
-)  # fmt: skip
 
 
 def rules(report: PacemakerReport | None, *, answers: bool) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.status.test_health import bfd, healthy
+from tests.core.status.health_support import bfd, healthy
 
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport

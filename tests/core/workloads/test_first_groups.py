@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.core.workloads.test_inventory import admitted, declared, running
+from tests.core.workloads.inventory_support import admitted, declared, running
 
 from ovenbird.plan.workloads.warnings import newly_tracked, tracking_warnings
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.core.workloads.test_inventory import admitted, declared, running
+from tests.core.workloads.inventory_support import admitted, declared, running
 
 from ovenbird.plan.workloads.inventory import Kind
 from ovenbird.plan.workloads.warnings import guest_warnings, outdated_settings

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 
 import pytest
-from tests.core.admission.test_admission import BASE, applied
+from tests.core.admission.admission_support import BASE, applied
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import CONTEXT
 

@@ -5,7 +5,7 @@ import os
 import socket
 
 import pytest
-from tests.daemons.chassis.test_adoption import ROOT, switch
+from tests.daemons.chassis.adoption_support import ROOT, switch
 from tests.waiting import eventually
 
 from ovenbird.host.chassis.forwarding import Forwarding

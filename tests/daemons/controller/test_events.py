@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.gateways.test_drain import BINDING, chassis, declare, service
+from tests.daemons.gateways.drain_support import BINDING, chassis, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 

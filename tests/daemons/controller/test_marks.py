@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.controller_bench import CLUSTER, SCHEMAS, databases, documents, network, port
-from tests.daemons.hosts.test_upgrade_schema import schema_1_8
+from tests.daemons.hosts.upgrade_schema_support import schema_1_8
 from tools.mark_reference import PAGE, with_current_table
 
 from ovenbird.controller.events import Events

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from tests.controller_bench import CLUSTER, SCHEMAS, databases, documents, network, port
-from tests.daemons.hosts.test_upgrade_schema import schema_1_7
+from tests.daemons.hosts.upgrade_schema_support import schema_1_7
 from tests.waiting import eventually
 
 from ovenbird.api.objects.rollback import History

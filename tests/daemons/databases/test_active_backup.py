@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.daemons.hosts.test_upgrade_ovn import older
+from tests.daemons.hosts.upgrade_ovn_support import older
 from tests.waiting import eventually
 
 from ovenbird.agent.status.facts import gather_facts

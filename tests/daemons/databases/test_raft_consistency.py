@@ -4,16 +4,24 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
-import sys
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from tests.daemons.databases.test_raft_members import end
-from tests.daemons.databases.test_raft_recovery import add_switch, recover, switches
-from tests.daemons.hosts.test_moved import ask, leader, trading_pair
+from tests.daemons.databases.raft_consistency_support import (
+    HOSTS,
+    NO_ROW,
+    WITHIN_S,
+    archived,
+    declare,
+    printed_recovery,
+    run_on,
+    wait_for_status,
+)
+from tests.daemons.databases.raft_members_support import end
+from tests.daemons.databases.raft_recovery_support import add_switch, recover, switches
+from tests.daemons.hosts.moved_support import ask, leader, trading_pair
 from tests.daemons.site import Site, cluster_of
 from tests.raft_file import framed, records_in
 from tests.waiting import eventually
@@ -24,9 +32,6 @@ from ovenbird.model.errors import Refused
 from ovenbird.ovsdb import TransactionError, unixctl
 
 pytestmark = [pytest.mark.daemons, pytest.mark.timeout(300), pytest.mark.long]
-HOSTS = ("c1", "c2", "c3")
-NO_ROW = "00000000-0000-4000-8000-000000000001"
-WITHIN_S = 60
 
 
 @pytest.fixture
@@ -58,41 +63,6 @@ async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, i
 
 async def control(site: Site, host: str, *words: str) -> str:
     return await unixctl(f"{site.layout(host).database_run(Database.NB)}.ctl", *words, timeout_s=10)
-
-
-async def wait_for_status(site: Site, text: str, on: str = "c1") -> str:
-    """Wait until the output of `ovenbird status` contains the text, and return the output."""
-
-    def matching_output() -> str:
-        out = ask(site, "status", on=on).out
-        assert text in out, out
-        return out
-
-    return await eventually(matching_output, within_s=WITHIN_S, every_s=0.5)
-
-
-def printed_recovery(status: str) -> list[str]:
-    """Return the arguments of the command that the status asks for if no member is consistent."""
-    found = re.search(r"run `ovenbird (db recover[^`]*)` on a central host", " ".join(status.split()))
-    assert found, status
-    return found[1].split()
-
-
-def run_on(site: Site, host: str, command: list[str]) -> str:
-    words = (str(Path(sys.prefix, "bin/ovenbird")), *command, "--root", str(site.layout(host).root), "--node", host)
-    done = subprocess.run(site.enter(*words), capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-def archived(site: Site, database: Database) -> set[str]:
-    files = {host: site.layout(host).database_file(database) for host in HOSTS}
-    return {host for host, file in files.items() if any(file.parent.glob(f"{file.name}.re*"))}
-
-
-async def declare(site: Site, name: str, number: int) -> None:
-    text = f"{{kind: Network, name: {name}, spec: {{cidr: 10.{number}.0.0/24}}}}"
-    await eventually(lambda: ask(site, "apply", "-f", "-", given=text).status == 0, within_s=WITHIN_S, every_s=0.5)
 
 
 async def test_inconsistent_member_is_reported_and_replaced_even_after_compaction(site: Site) -> None:

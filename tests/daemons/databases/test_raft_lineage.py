@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.daemons.databases.test_raft_consistency import (
+from tests.daemons.databases.raft_consistency_support import (
     HOSTS,
     NO_ROW,
     WITHIN_S,
@@ -22,9 +22,9 @@ from tests.daemons.databases.test_raft_consistency import (
     run_on,
     wait_for_status,
 )
-from tests.daemons.databases.test_raft_members import end
-from tests.daemons.databases.test_raft_recovery import add_switch, recover, switches
-from tests.daemons.hosts.test_moved import ask
+from tests.daemons.databases.raft_members_support import end
+from tests.daemons.databases.raft_recovery_support import add_switch, recover, switches
+from tests.daemons.hosts.moved_support import ask
 from tests.daemons.site import Site, cluster_of
 from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.daemons.databases.raft_members_support import end, lose_disk, members
 from tests.daemons.site import Site, cluster_of
 from tests.raft_file import framed, records_in
 from tests.waiting import eventually
@@ -47,25 +48,11 @@ def four(tmp_path: Path) -> Iterator[Site]:
     made.power_cut()
 
 
-def end(site: Site, name: str) -> None:
-    """Stop a host's agent and kill all its daemons."""
-    site.stop_agent(name)
-    # A PID file may belong to a daemon that has not been restarted yet.
-    subprocess.run(site.enter("kill", "-9", *map(str, site.pids(name).values())), check=False, timeout=5)
-
-
 def kick(site: Site, name: str, database: Database, sid: str) -> None:
     """Remove a member, as `ovenbird host remove` does."""
     control = f"{site.layout(name).database_run(database)}.ctl"
     words = ["ovs-appctl", "-T", "5", "-t", control, "cluster/kick", database.value, sid]
     subprocess.run(site.enter(*words), check=True, timeout=10, capture_output=True)
-
-
-def lose_disk(site: Site, name: str) -> None:
-    """Kill a host's daemons and delete its database files, as a disk replacement does."""
-    end(site, name)
-    for database in Database:
-        site.layout(name).database_file(database).unlink()
 
 
 @pytest.mark.long
@@ -112,12 +99,6 @@ async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, si
     assert removing == ["c2 has lost its database file"] * len(Database), (
         "the old member must be removed before the join"
     )
-
-
-async def members(site: Site, name: str) -> dict[Database, int]:
-    """Return the member count of each database according to this host."""
-    found = {database: await site.status(name, database) for database in Database}
-    return {database: len(status.members) for database, status in found.items() if status is not None}
 
 
 @pytest.mark.long

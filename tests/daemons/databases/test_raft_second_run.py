@@ -15,7 +15,7 @@ from uuid import uuid4
 
 import pytest
 from tests.controller_bench import CLUSTER, Databases, databases, documents, network, port
-from tests.daemons.hosts.test_upgrade_schema import schema_1_4
+from tests.daemons.hosts.upgrade_schema_support import schema_1_4
 from tests.raft_cluster import RaftDatabase
 from tests.waiting import eventually
 

@@ -14,7 +14,7 @@ import trustme
 from tests.daemons.ovn_central import SCHEMAS, OvnCentral
 from tests.interfaces.command import ovenbird
 from tests.ovsdb.servers import OvsdbCluster, OvsdbServer
-from tests.ovsdb.test_tls import identity
+from tests.ovsdb.tls_support import identity
 from tests.ports import free_port
 from tests.waiting import eventually
 

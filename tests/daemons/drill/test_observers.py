@@ -6,7 +6,7 @@ import signal
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.drill.test_watch import watched
+from tests.daemons.drill.watch_support import watched
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database

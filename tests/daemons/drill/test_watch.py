@@ -2,47 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import signal
-from collections.abc import AsyncIterator
 from dataclasses import replace
 
 import pytest
 from tests.controller_bench import Databases, documents, network, scribbler, wait_for_line
-from tests.core.drill.test_invariants import run
+from tests.core.drill.invariants_support import run
+from tests.daemons.drill.watch_support import watched
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database
 from ovenbird_lab.drill.judge.invariants import check
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, ROLE_CHANGED, Event
-from ovenbird_lab.drill.watch.database_watch import DatabaseWatch
-from ovenbird_lab.drill.watch.member_watch import MemberEndpoint
 
 pytestmark = [pytest.mark.daemons, pytest.mark.long]
-
-
-@contextlib.asynccontextmanager
-async def watched(dbs: Databases) -> AsyncIterator[list[Event]]:
-    """Collect the events of all members of these databases as they occur."""
-    places = [
-        MemberEndpoint(
-            database=database,
-            node=f"c{number}",
-            remote=lambda member=member: member.remote,
-            control=lambda member=member: str(member.control),
-        )
-        for database, raft in dbs.rafts.items()
-        for number, member in enumerate(raft.members, 1)
-    ]
-    events: list[Event] = []
-    tasks = [asyncio.create_task(watch()) for watch in DatabaseWatch(places, events.append).watches.values()]
-    try:
-        yield events
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 def violations(events: list[Event], name: str) -> list[str]:

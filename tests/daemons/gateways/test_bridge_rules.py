@@ -5,7 +5,7 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from tests.daemons.chassis.test_adoption import switch  # noqa: F401 - a fixture
+from tests.daemons.chassis.adoption_support import switch  # noqa: F401
 from tests.waiting import eventually
 
 from ovenbird.host.chassis.forwarding import Forwarding

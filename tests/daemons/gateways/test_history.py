@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.daemons.gateways.test_drain import BINDING, chassis, declare, service
+from tests.daemons.gateways.drain_support import BINDING, chassis, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 

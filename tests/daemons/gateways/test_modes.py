@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.gateways.test_drain import declare, history, order, ordered
+from tests.daemons.gateways.drain_support import declare, history, order, ordered
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.gateways.test_drain import BINDING, declare, history
+from tests.daemons.gateways.drain_support import BINDING, declare, history
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 

@@ -11,14 +11,15 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.daemons.hosts.moved_support import ask, leader, trading_pair
 from tests.daemons.site import Site
-from tests.interfaces.command import PROGRAM, Done, ovenbird
+from tests.interfaces.command import PROGRAM, Done
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.controller.store.records import CLUSTER_UUID
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.records.marks import REMOVED_MARK
-from ovenbird.ovsdb import Client, Transaction, unixctl
+from ovenbird.ovsdb import Client, Transaction
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_cas, write_host
 
@@ -80,10 +81,6 @@ def switch_off(site: Site, name: str) -> None:
     site.stop_agent(name)
     for path in site.pids(name):
         site.kill_daemon(name, path)
-
-
-def ask(site: Site, *words: str, given: str = "", on: str = "c1") -> Done:
-    return ovenbird(*words, server=site.layout(on).api_socket, given=given)
 
 
 def members(site: Site, on: str = "c1") -> dict[str, list[str]]:
@@ -151,11 +148,6 @@ async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     await eventually(lambda: members(site) == on_all(1, 4, 5), within_s=60)
 
 
-async def leader(site: Site, database: Database, but: str = "") -> str:
-    found = {each.name: await site.status(each.name, database) for each in site.cluster.hosts}
-    return next((name for name, status in found.items() if status and status.is_leader and name != but), "")
-
-
 async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Site) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
@@ -179,19 +171,6 @@ async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Sit
     await eventually(lambda: f"first bring back {name}" in without_role("apply", other).err, within_s=20)
     await eventually(lambda: remove().status == 0, within_s=20, every_s=0.5)
     await eventually(lambda: members(site, host(staying[0]).name) == on_all(*staying), within_s=20)
-
-
-async def trading_pair(site: Site, database: Database) -> set[str]:
-    """Return two hosts that transfer a database's leadership to each other, one of which is the current leader.
-
-    OVS 3.1 transfers to the first other member in its table. Newer versions choose randomly, so the pair is by chance.
-    """
-    led = [await eventually(lambda: leader(site, database), within_s=10)]
-    while len(led) < 3 or (led[-1] != led[-3] and len(led) < 10):
-        control = f"{site.layout(led[-1]).database_run(database)}.ctl"
-        await unixctl(control, "cluster/failure-test", "transfer-leadership", timeout_s=5)
-        led.append(await eventually(lambda: leader(site, database, but=led[-1]), within_s=10))
-    return set(led[-2:])
 
 
 @pytest.mark.parametrize("size", [3, 5])

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from tests.controller_bench import SCHEMAS, databases, documents, network
+from tests.daemons.hosts.upgrade_ovn_support import ADDED, older
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import complete_lines, eventually
 
@@ -28,18 +29,6 @@ from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
 NEW = {"ovn": "25.03.0", "ovs": "3.5.0"}
 OLD = {"ovn": "23.03.1", "ovs": "3.1.0"}
-ADDED = {Database.NB: ("Logical_Switch", "copp"), Database.SB: ("Chassis", "transport_zones")}
-"""Columns that the older schema lacks."""
-
-
-def older(database: Database, directory: Path) -> Path:
-    """Return a schema file as an older OVN would have it."""
-    schema = json.loads(json.dumps(packaged_schema(database)))
-    table, column = ADDED[database]
-    del schema["tables"][table]["columns"][column]
-    file = directory / f"{database.value}.ovsschema"
-    file.write_text(json.dumps({**schema, "version": "5.0.0"}), encoding="utf-8")
-    return file
 
 
 async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_path: Path, monkeypatch) -> None:

@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from starlette.requests import Request
 from tests.controller_bench import SCHEMAS, databases, documents, network, port
-from tests.daemons.gateways.test_drain import BINDING, PUBLIC, ROUTER, begin_nb, history, order, ordered, say
+from tests.daemons.gateways.drain_support import BINDING, PUBLIC, ROUTER, begin_nb, history, order, ordered, say
+from tests.daemons.hosts.upgrade_schema_support import schema_1_4, schema_1_5, schema_1_6, schema_1_7, schema_1_8
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
@@ -36,42 +37,6 @@ from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.process.daemons.schemas import packaged_version
 
 pytestmark = pytest.mark.daemons
-
-
-def schema_1_8() -> dict[str, Any]:
-    """The schema before marks were rows."""
-    schema: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text(encoding="utf-8"))
-    del schema["tables"]["Record"], schema["tables"]["Request"]
-    return {**schema, "version": "1.8.0"}
-
-
-def schema_1_7() -> dict[str, Any]:
-    """The schema before the history of revisions."""
-    schema = schema_1_8()
-    del schema["tables"]["History"]
-    return {**schema, "version": "1.7.0"}
-
-
-def schema_1_6() -> dict[str, Any]:
-    """The schema before RBAC for hosts."""
-    schema = schema_1_7()
-    for table in ("RBAC_Role", "RBAC_Permission", "Access", "Event"):
-        del schema["tables"][table]
-    return {**schema, "version": "1.6.0"}
-
-
-def schema_1_5() -> dict[str, Any]:
-    """The schema before join tokens."""
-    schema = schema_1_6()
-    del schema["tables"]["Invitation"]
-    return {**schema, "version": "1.5.0"}
-
-
-def schema_1_4() -> dict[str, Any]:
-    """The schema before `Cluster.marks`."""
-    schema = schema_1_5()
-    del schema["tables"]["Cluster"]["columns"]["marks"]
-    return {**schema, "version": "1.4.0"}
 
 
 def schema_1_1() -> dict[str, Any]:

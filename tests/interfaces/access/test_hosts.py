@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
-import ssl
 import time
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import timedelta
-from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.interfaces.access.hosts_support import (
+    certificate_request,
+    certify_without_join_id,
+    join_request,
+    renewed,
+    send,
+)
 from tests.interfaces.command import ovenbird
 from tests.interfaces.joining import NewHost, Site, joinable, refusal
 from tests.waiting import eventually_sync
@@ -21,14 +25,13 @@ from tests.waiting import eventually_sync
 from ovenbird.api.hosts import join_limits, join_schemas
 from ovenbird.api.http import boundary
 from ovenbird.api.http.rate_limit import RateLimiter
-from ovenbird.model.cluster import JOIN_PORT, Cluster
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import JOIN_MARK
 from ovenbird.pki import ca
 from ovenbird.pki.ca import join_id_of, new_key, request
-from ovenbird.pki.certificate_renewal import fetch_membership, inspect_certificate, renew, renew_with_token
+from ovenbird.pki.certificate_renewal import fetch_membership, renew_with_token
 from ovenbird.pki.join_client import JoinClient
-from ovenbird.pki.key_files import CA_KEY, write_host
+from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.tokens import Token, hash_secret, new_secret, read_login, read_token
 from ovenbird.process.atomic_file import write_atomically
 
@@ -37,15 +40,6 @@ from ovenbird.process.atomic_file import write_atomically
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with joinable(tmp_path_factory.mktemp("site")) as running:
         yield running
-
-
-def certificate_request(host: NewHost, token: Token) -> dict[str, Any]:
-    return {"host": host.name, "secret": token.secret, "request": request(new_key(), host.name)}
-
-
-def join_request(host: NewHost, token: Token, *roles: str) -> dict[str, Any]:
-    """Return the body that `join` sends, to test the server's checks without the client's."""
-    return {**certificate_request(host, token), "settings": {"address": host.address, "roles": roles}}
 
 
 def witness_request(token: Token) -> dict[str, Any]:
@@ -150,22 +144,6 @@ def test_a_token_of_an_older_version_works_until_it_expires(site: Site) -> None:
     assert refusal(host.join, token) == "token_expired"
 
 
-def renewed(host: NewHost, cluster: Cluster) -> bool:
-    before, declared = inspect_certificate(host.layout.keys).serial, cluster.host(host.name)
-    assert declared is not None
-    renew(cluster, declared, host.layout.keys)
-    return inspect_certificate(host.layout.keys).serial != before
-
-
-def certify_without_join_id(host: NewHost, *, age: timedelta) -> None:
-    """Give a host a certificate as an older version issued it."""
-    key, signing = new_key(), host.site.authority
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ca, "BACKDATE", ca.BACKDATE + age)
-        certificate = signing.sign(request(key, host.name), host.name, host.address)
-    write_host(host.layout.keys, key=key, certificate=certificate, trusted=signing.certificate)
-
-
 @pytest.mark.parametrize("is_older", [False, True])
 def test_a_removed_host_is_not_renewed_when_its_name_is_reused(site: Site, is_older: bool) -> None:
     old = site.new_host()
@@ -241,15 +219,6 @@ def test_the_last_host_with_the_ca_key_is_not_removed(site: Site) -> None:
         assert refusal(site.api.post, "/v1/hosts/remove", {"host": host.name}) == "last_ca_key"
     finally:
         aside.rename(key)
-
-
-def send(site: Site, path: str, body: Any, token: str = "") -> tuple[int, str]:
-    """Return the status and the error code of a request over the network."""
-    context = ssl.create_default_context(cadata=site.authority.certificate)
-    with contextlib.closing(HTTPSConnection(site.address, JOIN_PORT, timeout=30, context=context)) as connection:
-        connection.request("POST", path, json.dumps(body), {"Authorization": f"Bearer {token}"} if token else {})
-        response = connection.getresponse()
-        return response.status, json.loads(response.read()).get("error", {}).get("code", "")
 
 
 def test_remote_user_cannot_give_a_host_the_ca_key(site: Site) -> None:

@@ -17,10 +17,10 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from tests.daemons.hosts.test_upgrade import OldSite, source_of
+from tests.daemons.hosts.upgrade_support import OldSite, source_of
 from tests.interfaces.central import SCHEMAS, Central, describe
 from tests.interfaces.command import PROGRAM, Done, ovenbird
-from tests.interfaces.databases.test_transfer import BY_HAND, DECLARED, append, audit, child, ctl, rows
+from tests.interfaces.databases.transfer_support import BY_HAND, DECLARED, append, audit, child, ctl, rows
 from tests.waiting import eventually_sync
 
 from ovenbird.central.backups import backups, transfer

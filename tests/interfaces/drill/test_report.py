@@ -5,23 +5,10 @@ import shutil
 
 import pytest
 from click.testing import CliRunner
-from tests.core.run_records import FAULT_MS, record, stream
+from tests.interfaces.drill.report_support import write
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli import drill_report
-from ovenbird_lab.drill.catalogue.all import BY_NAME
-from ovenbird_lab.drill.judge.judge import judge
-from ovenbird_lab.drill.report.report import folder_name, write_report
-
-DRILL = BY_NAME["gateway-crash"]
-
-
-def write(folder, outage_ms, **meta):
-    lost = (FAULT_MS, FAULT_MS + outage_ms)
-    run = record(stream("snat", lost), stream("floating-ip", lost), stream("east-west"), **meta)
-    target = folder / folder_name(run.meta)
-    write_report(target, run, DRILL, judge(run, DRILL.expect))
-    return target
 
 
 @pytest.fixture(scope="module")

@@ -12,9 +12,9 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from tests.core.pki.test_external_ca import RSA_KEY, pem
-from tests.core.pki.test_external_ca import site as external
-from tests.interfaces.access.test_hosts import certify_without_join_id, renewed
+from tests.core.pki.external_ca_support import RSA_KEY, pem
+from tests.core.pki.external_ca_support import site as external
+from tests.interfaces.access.hosts_support import certify_without_join_id, renewed
 from tests.interfaces.joining import NewHost, Site, joinable
 from tests.waiting import eventually_sync
 

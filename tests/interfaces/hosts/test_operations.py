@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from tests.api_contract import checking_responses
-from tests.core.operations.test_removal import BGP
+from tests.core.operations.removal_support import BGP
 from tests.interfaces.command import Done, ovenbird
 from tests.interfaces.joining import NewHost, Site, joinable, refusal
 from tests.waiting import eventually_sync

@@ -2,29 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
 import ssl
 import time
-from http.client import HTTPSConnection
 from pathlib import Path
-from typing import Any
 
 import pytest
+from tests.interfaces.hosts.removal_support import ask_to_leave
 from tests.interfaces.joining import joinable, write_keys
 
-from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
 from ovenbird.pki.ca import CertificateAuthority
-
-
-def ask_to_leave(address: str, trusted: Path, own: Path | None, source: str = "127.0.0.1", **body: str) -> Any:
-    context = ssl.create_default_context(cafile=trusted / KEY_FILES[0])
-    if own is not None:
-        context.load_cert_chain(own / KEY_FILES[1], own / KEY_FILES[2])
-    connection = HTTPSConnection(address, JOIN_PORT, timeout=10, source_address=(source, 0), context=context)
-    with contextlib.closing(connection):
-        connection.request("POST", "/v1/leave", json.dumps({"extensions": {"host": "g1"}, "force": True, **body}))
-        return json.loads(connection.getresponse().read())
 
 
 def test_host_is_identified_by_its_certificate(tmp_path: Path) -> None:

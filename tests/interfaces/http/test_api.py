@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from tests.interfaces.http.api_support import NETWORK, ask, files, names, raw
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.api.http.boundary import MAX_BODY_BYTES, http_status
@@ -23,40 +24,6 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Bug, Degraded, Down, OvenbirdError, Refused, Timeout, Unavailable, UserError
 from ovenbird.model.manifests.schema import json_schema
-
-NETWORK = """\
-kind: Network
-name: blue
-spec: {cidr: 192.168.1.0/24}
----
-kind: Port
-name: vm1
-spec: {network: blue, address: 192.168.1.11}
-"""
-
-
-def files(*texts):
-    return [{"file": f"{number}.yaml", "text": text} for number, text in enumerate(texts, 1)]
-
-
-def raw(path: Path, request: bytes) -> tuple[int, dict]:
-    """Send raw bytes. Return the response's status and JSON body."""
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(20)
-        connection.connect(str(path))
-        connection.sendall(request)
-        response = http.client.HTTPResponse(connection)
-        response.begin()
-        return response.status, json.loads(response.read())
-
-
-def ask(path: Path, method: str, target: str, body: bytes = b"") -> tuple[int, dict]:
-    head = f"{method} {target} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n"
-    return raw(path, head.encode() + body)
-
-
-def names(api: Client) -> set[str]:
-    return {f"{one['kind']}/{one['name']}" for one in api.get("/v1/objects")["objects"]}
 
 
 def test_apply_creates_objects_and_reports_the_changes(api):

@@ -6,7 +6,7 @@ import json
 import socket
 
 import pytest
-from tests.interfaces.http.test_api import ask
+from tests.interfaces.http.api_support import ask
 from tests.waiting import eventually_sync
 
 from ovenbird.api.http import boundary, connections

@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.routing import Match
 from tests.api_contract import endpoints, every_call
 from tests.interfaces.central import Central
-from tests.interfaces.http.test_api import NETWORK, ask, files, names
+from tests.interfaces.http.api_support import NETWORK, ask, files, names
 
 from ovenbird.api.http import boundary
 from ovenbird.api.http.calls import MAX_PROBLEMS, validated

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from starlette.responses import Response
 from tests.api_contract import IN_LAB, checking_responses, document, endpoints
-from tests.interfaces.access.test_hosts import certificate_request, join_request, send
-from tests.interfaces.hosts.test_removal import ask_to_leave
-from tests.interfaces.http.test_api import ask, files
+from tests.interfaces.access.hosts_support import certificate_request, join_request, send
+from tests.interfaces.hosts.removal_support import ask_to_leave
+from tests.interfaces.http.api_support import ask, files
 from tests.interfaces.joining import Site, joinable, write_keys
 from tests.waiting import eventually_sync
 from tools import api_reference

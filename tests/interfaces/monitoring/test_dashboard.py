@@ -8,21 +8,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.cache import cached, digest
+from tests.interfaces.monitoring.dashboard_support import grafana_types
 
 from ovenbird.cli.manual import examples
 
-TYPES = ("@grafana/schema@13.2.3", "typescript@7.1.2")
 HOW = ("--noEmit", "--strict", "--skipLibCheck", "--moduleResolution", "bundler", "--module", "esnext")
-
-
-def grafana_types() -> Path:
-    def download(directory: Path) -> None:
-        directory.mkdir()
-        options = ("--silent", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", directory)
-        subprocess.run(["npm", "install", *options, *TYPES], timeout=600, check=True)
-
-    return cached(f"npm-{digest(*TYPES)}", download)
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is needed to fetch Grafana's types, and is not installed")

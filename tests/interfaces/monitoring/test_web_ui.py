@@ -16,7 +16,7 @@ import pytest
 from tests.interfaces.browser import DRIVER, browser
 from tests.interfaces.central import Central
 from tests.interfaces.command import PROGRAM
-from tests.interfaces.drill.test_report import write
+from tests.interfaces.drill.report_support import write
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import product
 
 import pytest
-from tests.core.operations.test_conflicts import ALLOWED
+from tests.core.operations.conflicts_support import ALLOWED
 from tests.interfaces.central import Central, describe
 from tests.interfaces.command import ovenbird
 from tests.waiting import eventually_sync

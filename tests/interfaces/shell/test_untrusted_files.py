@@ -5,8 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.core.drill.test_report import record
-from tests.core.run_records import DRILL
+from tests.core.run_records import DRILL, record
 
 from ovenbird_lab.drill.judge.judge import judge
 from ovenbird_lab.drill.live import guard

@@ -7,7 +7,7 @@ import time
 from dataclasses import replace
 
 import click
-from tests.core.status.test_health import DEAD_G1, healthy, router, with_bfd
+from tests.core.status.health_support import DEAD_G1, healthy, router, with_bfd
 
 from ovenbird.api.http.boundary import json_text
 from ovenbird.api.status.render import render_status, render_summary

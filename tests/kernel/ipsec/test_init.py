@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.kernel.ipsec.site import MARKER, Underlay, dropping, ip
 from tests.lab.cluster.site import Capture, Site, ping, quiet
-from tests.lab.hosts.test_join import enter, ovenbird, token
+from tests.lab.hosts.join_support import enter, ovenbird, token
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
 

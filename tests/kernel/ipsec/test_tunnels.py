@@ -31,8 +31,8 @@ from tests.kernel.ipsec.site import (
     switch,
 )
 from tests.lab.cluster.site import Capture, ping, quiet
-from tests.lab.gateways.test_replication import await_replicas, lost
-from tests.lab.hosts.test_join import enter, ovenbird, token
+from tests.lab.gateways.replication_support import await_replicas, lost
+from tests.lab.hosts.join_support import enter, ovenbird, token
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync, stays_true
 
@@ -509,7 +509,8 @@ def test_compute_host_reboots(site: Site) -> None:
         site.lab.power_off("n1")
         site.lab.power_on("n1", agent=False)
         # What systemd runs before ovs-vswitchd. Its later steps fail here, without ovsdb-server.
-        compute.run(["sh", str(CHECKOUT / "packaging/open-vswitch"), "prepare-switch"])
+        script = (CHECKOUT / "packaging/open-vswitch").read_text()  # a node does not see a checkout in /tmp
+        compute.run(["sh", "-c", script, "sh", "prepare-switch"])
         assert read_policies(ip(compute, "xfrm policy")) == ALL_POLICIES
         site.lab.up()
         wait_until("vm1 is online", lambda: ping(compute.workload("vm1"), UPSTREAM))

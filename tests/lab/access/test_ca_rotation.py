@@ -5,8 +5,8 @@ from __future__ import annotations
 import signal
 
 import pytest
-from tests.lab.access.test_certificates import KEYS
-from tests.lab.hosts.test_join import asked
+from tests.lab.access.certificates_support import KEYS
+from tests.lab.hosts.join_support import asked
 from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, warnings, write_mark
 from tests.waiting import eventually_sync

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import signal
 import subprocess
-import tempfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +16,8 @@ from threading import Event
 
 import pytest
 from tests.api_contract import Contract
-from tests.lab.hosts.test_join import (
+from tests.lab.access.certificates_support import KEYS, apply, pinging
+from tests.lab.hosts.join_support import (
     FAKETIME,
     OVENBIRD,
     asked,
@@ -50,7 +49,6 @@ pytestmark = [
     pytest.mark.topology(Topology.sized(central=1, gateways=0, computes=1, agents=False)),
 ]
 
-KEYS = "/etc/ovenbird/tls"
 AUTHORITY = f"{KEYS}/ca-key.pem"
 ADDRESS = {"c1": "10.99.0.1", "n1": "10.99.0.2"}
 
@@ -104,45 +102,6 @@ def cut_all_connections(lab: Lab) -> None:
     for server in servers:
         server.signal(9)
         server.wait_gone(timeout_s=10)
-
-
-DECLARED = """
-{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24}}
----
-{kind: Port, name: vm1, spec: {network: blue, address: 192.168.1.11}}
----
-{kind: Port, name: vm2, spec: {network: blue, address: 192.168.1.12}}
-"""
-
-
-def apply(lab: Lab, text: str) -> None:
-    api = Client([lab.node("c1").path("/run/ovenbird/api.sock")])
-    api.post("/v1/apply", {"documents": [{"file": "test", "text": text}], "dry_run": False})
-
-
-@contextmanager
-def pinging(lab: Lab, other: str = "n1") -> Iterator[None]:
-    """Ping from a workload on c1 to one on another host, and check on exit that no packet was lost."""
-    apply(lab, DECLARED)
-    api = Client([lab.node("c1").path("/run/ovenbird/api.sock")])
-    for port, host in (("vm1", "c1"), ("vm2", other)):
-        spec = {"type": "namespace", "address": "static"}
-        api.post("/v1/attachments", {"port": port, "node": host, "spec": spec})
-    workload = lab.node("c1").workload
-    eventually_sync(lambda: workload("vm1").run(["ping", "-c1", "-W1", "192.168.1.12"]).ok, within_s=30)
-    with tempfile.TemporaryFile("w+") as output:
-        words = ["ping", "-i", "0.05", "-w", "100", "192.168.1.12"]
-        pings = workload("vm1").popen(words, stdout=output, start_new_session=True)
-        try:
-            yield
-        finally:
-            os.killpg(pings.pid, signal.SIGINT)
-            pings.wait(timeout=10)
-        output.seek(0)
-        answered = [int(number) for number in re.findall(r"icmp_seq=(\d+)", output.read())]
-    assert sorted(answered) == list(range(1, len(answered) + 1)), (
-        "no packet is lost, except possibly the last one in flight"
-    )
 
 
 @contextmanager

@@ -7,8 +7,9 @@ import shutil
 import subprocess
 
 import pytest
-from tests.lab.databases.test_pacemaker import active
-from tests.lab.hosts.test_join import OVENBIRD, asked, ovenbird
+from tests.lab.access.clients_support import certify, writes
+from tests.lab.databases.pacemaker_support import active
+from tests.lab.hosts.join_support import OVENBIRD, asked, ovenbird
 from tests.lab.labs import Topology
 from tests.lab.operations import ended, newest, warnings
 from tests.waiting import eventually_sync
@@ -19,7 +20,6 @@ from ovenbird_lab.lab.node import Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.destructive]
 
-KEYS = "/run/client"
 TERM = "/var/lib/ovenbird/term"
 """Lists the standbys that are in sync."""
 RAFT = """
@@ -36,18 +36,6 @@ nodes:
   - {name: c2, roles: [central]}
   - {name: n1, roles: [compute]}
 """
-
-
-def certify(central: Node, machine: Node, *words: str) -> str:
-    """Run `client add` or `client renew`, install the files, and return NB's connection string."""
-    answer = asked(central, "client", *words, "--directory", KEYS)
-    shutil.copytree(central.path(KEYS), machine.path(KEYS), dirs_exist_ok=True)
-    return answer["connections"]["nb"]
-
-
-def writes(machine: Node, remote: str, switch: str) -> bool:
-    keys = ("-p", f"{KEYS}/key.pem", "-c", f"{KEYS}/cert.pem", "-C", f"{KEYS}/ca.pem")
-    return machine.run(["ovn-nbctl", "--timeout=5", f"--db={remote}", *keys, "--may-exist", "ls-add", switch]).ok
 
 
 def rules(node: Node) -> set[str]:

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from threading import Event
 
 import pytest
-from tests.lab.access.test_certificates import pinging
-from tests.lab.hosts.test_join import asked, ovenbird
+from tests.lab.access.certificates_support import pinging
+from tests.lab.hosts.join_support import asked, ovenbird
 from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, write_mark
 from tests.waiting import eventually_sync

@@ -15,8 +15,8 @@ from contextlib import contextmanager
 import pytest
 from tests.interfaces.command import PROGRAM
 from tests.lab.cluster.site import Site, ping
-from tests.lab.gateways.test_foreign_routers import apply, await_healthy, nbctl, run
-from tests.lab.hosts.test_join import asked, enter, ovenbird, token
+from tests.lab.gateways.foreign_routers_support import apply, await_healthy, nbctl, run
+from tests.lab.hosts.join_support import asked, enter, ovenbird, token
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 import pytest
-from tests.lab.hosts.test_join import OVENBIRD, asked, ovenbird
+from tests.lab.hosts.join_support import OVENBIRD, asked, ovenbird
 from tests.lab.labs import Topology
 from tests.lab.operations import ended, kill_agent, killed, newest, refusal, warnings, write_mark
 from tests.waiting import eventually_sync

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.labs import Topology, await_healthy
-from tests.lab.workloads.test_load_balancers import NETWORKS, VIP, apply, checked, cli, server
+from tests.lab.workloads.load_balancers_support import NETWORKS, VIP, apply, checked, cli, server
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client

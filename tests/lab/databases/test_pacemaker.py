@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 from tests.gateway_monitor import monitor_traffic, shell
 from tests.hosts.write_monitor import monitor_writes
+from tests.lab.databases.pacemaker_support import active
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -29,7 +30,6 @@ from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
-from ovenbird_lab.lab.readiness import get_status
 
 pytestmark = [
     pytest.mark.lab,
@@ -335,11 +335,3 @@ def test_no_split_brain_and_the_vip_follows_the_active_databases(lab: Lab) -> No
         print(f"{before} {event}: {after} is active, write outage {seen.longest_wait_s():.1f} s")  # noqa: T201
         assert not seen.overlaps(), (event, seen.overlaps())
         assert not seen.vip_without_databases, (event, seen.vip_without_databases)
-
-
-def active(lab: Lab) -> str:
-    """Return the active database host, or "" until the cluster is healthy."""
-    status = next(filter(None, map(get_status, lab.central_sockets())), None)
-    if status is None or status["verdict"] != "healthy":
-        return ""
-    return str(status["databases"]["nb"]["leader"] or "")

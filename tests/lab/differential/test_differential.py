@@ -23,7 +23,7 @@ from tests.lab.differential.regressions import ECMP_TO_ROUTER, REGRESSIONS
 from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, Site
 from tests.lab.differential.wire import Seen, Wire
 from tests.lab.labs import Topology
-from tests.lab.workloads.test_internal_load_balancers import capabilities_of
+from tests.lab.workloads.internal_load_balancers_support import capabilities_of
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError

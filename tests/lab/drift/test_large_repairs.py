@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
-from tests.lab.cluster.gateways.test_evidence import expect
+from tests.lab.cluster.gateways.evidence_support import expect
 from tests.lab.drift.large_site import (
     GATEWAY_PORT,
     LARGE,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTAGE_DETECTIONS, Site
-from tests.lab.cluster.status.test_drills import drill_objects
+from tests.lab.cluster.status.drills_support import drill_objects
 from tests.lab.labs import GATEWAY_PAIR, await_healthy
 from tests.lab.verdicts import require_pass
 

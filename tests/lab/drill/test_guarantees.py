@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import cache
 
 import pytest
-from tests.cache import CHECKOUT
-from tests.lab.gateways.test_bgp import filtered
+from tests.lab.drill.guarantees_support import RESULTS
+from tests.lab.gateways.bgp_support import filtered
 from tests.lab.labs import IN_GUEST, Topology
 from tests.releases import OPENVSWITCH
 from tests.waiting import eventually_sync
@@ -21,7 +21,6 @@ from ovenbird_lab.drill.guarantees.table import CONDITIONS, EVENTS, LAYOUTS, NO_
 from ovenbird_lab.lab.faults import IpDrop
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
-RESULTS = CHECKOUT / "reports" / ("guarantees-kernel" if IN_GUEST else "guarantees")
 ROW_IN_CI = "bgp-dedicated", NORMAL
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 
 import pytest
-from tests.lab.drill.test_guarantees import RESULTS
+from tests.lab.drill.guarantees_support import RESULTS
 from tests.lab.labs import Topology
 from tests.releases import OVN
 

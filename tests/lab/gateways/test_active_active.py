@@ -9,8 +9,8 @@ from ipaddress import ip_address
 
 import pytest
 from tests.lab.cluster.site import own_address6, ping
-from tests.lab.gateways.test_replication import established, lost
-from tests.lab.gateways.test_replication import site as site  # noqa: PLC0414 - a fixture
+from tests.lab.gateways.replication_support import established, lost
+from tests.lab.gateways.replication_support import site as site  # noqa: PLC0414 - a fixture
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 

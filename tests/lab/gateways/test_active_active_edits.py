@@ -13,7 +13,7 @@ from tests.lab.connections import Streams
 from tests.lab.differential.wire import entered
 from tests.lab.guest_events import network_namespace, shell
 from tests.lab.labs import Topology
-from tests.lab.workloads.test_internal_load_balancers import capabilities_of
+from tests.lab.workloads.internal_load_balancers_support import capabilities_of
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.connections.site import (

@@ -8,11 +8,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.daemons.hosts.test_upgrade import source_of
+from tests.daemons.hosts.upgrade_support import source_of
 from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import ping
-from tests.lab.gateways.test_replication import lost
-from tests.lab.hosts.test_upgrade import install
+from tests.lab.gateways.replication_support import lost
+from tests.lab.hosts.upgrade_support import install
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
 

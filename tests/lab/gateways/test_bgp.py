@@ -17,8 +17,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.gateways.test_failover import outages_ms
+from tests.lab.cluster.gateways.failover_support import outages_ms
 from tests.lab.cluster.site import SPACING_MS, Site, ping, quiet
+from tests.lab.gateways.bgp_support import filtered
 from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
@@ -274,17 +275,6 @@ def test_killed_bird_is_restarted_and_routes_return(site: Routed) -> None:
     eventually_sync(lambda: quiet(lambda: site.is_routed_via(site.active("r1"))), within_s=30)
     status = Path(f"/proc/{site.lab.node(active).daemon('bird').pid}/status").read_text()
     assert "0" not in re.search(r"^Uid:(.*)$", status, re.MULTILINE)[1].split(), "BIRD does not run as root"
-
-
-@contextmanager
-def filtered(node: Node, hook: str, rule: str) -> Iterator[None]:
-    """Load a chain of another program, such as Docker or a firewall."""
-    chain = f"add chain inet other c {{ type filter hook {hook} priority 0; }}"
-    node.run(["nft", f"add table inet other; {chain}; add rule inet other c {rule}"]).checked()
-    try:
-        yield
-    finally:
-        node.run(["nft", "delete table inet other"]).checked()
 
 
 def with_both_routers_on_one_gateway(site: Routed) -> tuple[str, str]:

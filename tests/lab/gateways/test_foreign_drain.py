@@ -14,9 +14,9 @@ from functools import partial
 from typing import Any
 
 import pytest
-from tests.lab.gateways.test_foreign_routers import apply, run
-from tests.lab.gateways.test_replication import FOREIGN, GUEST
-from tests.lab.hosts.test_join import asked, ovenbird
+from tests.lab.gateways.foreign_routers_support import apply, run
+from tests.lab.gateways.replication_support import FOREIGN, GUEST
+from tests.lab.hosts.join_support import asked, ovenbird
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 

@@ -12,7 +12,8 @@ import shutil
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.hosts.test_join import OVENBIRD, asked, enter, ovenbird, token
+from tests.lab.gateways.foreign_routers_support import apply, await_healthy, nbctl, run
+from tests.lab.hosts.join_support import asked, enter, ovenbird, token
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -81,28 +82,11 @@ def managing(lab: Lab) -> Iterator[None]:
     await_healthy(lab)
 
 
-def run(lab: Lab, *words: str) -> Completed:
-    return ovenbird(lab.node("c1"), *words).checked(subject=" ".join(words))
-
-
-def await_healthy(lab: Lab) -> None:
-    def is_healthy() -> bool:
-        status = ovenbird(lab.node("c1"), "status")
-        assert status.ok, status.stdout + status.stderr
-        return True
-
-    eventually_sync(is_healthy, within_s=90, every_s=0.5)
-
-
 def as_client(lab: Lab, host: str, *words: str, database: str = "nb") -> Completed:
     """Run ovn-nbctl or ovn-sbctl with the client's files."""
     remote = f"--db=ssl:{lab.node('c1').address}:{6651 if database == 'nb' else 6652}"
     keys = ("-p", f"{KEYS}/key.pem", "-c", f"{KEYS}/cert.pem", "-C", f"{KEYS}/ca.pem")
     return lab.node(host).run([f"ovn-{database}ctl", "--timeout=3", remote, *keys, *words], timeout_s=10)
-
-
-def nbctl(lab: Lab, *words: str) -> str:
-    return run(lab, "db", "exec", "ovn-nbctl", *words).stdout
 
 
 def rows(lab: Lab) -> list[tuple[str, int, str]]:
@@ -126,11 +110,6 @@ def await_active(lab: Lab, host: str, *, within_s: float = 30) -> None:
     eventually_sync(lambda: active() == [host, host], within_s=within_s, every_s=0.3)
     for address in ADDRESSES.values():
         lab.outside.run(["ping", "-n", "-c1", "-w10", "-i0.2", address], timeout_s=15).checked(subject=address)
-
-
-def apply(lab: Lab, kind: str, name: str, spec: dict) -> Completed:
-    text = json.dumps({"kind": kind, "name": name, "spec": spec})
-    return lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=text, timeout_s=60)
 
 
 def manage(lab: Lab, *, is_on: bool) -> None:

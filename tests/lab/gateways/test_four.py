@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.hosts.test_switch_restart import serving
+from tests.lab.cluster.hosts.switch_restart_support import serving
 from tests.lab.cluster.site import Site, ping, quiet
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync

@@ -6,13 +6,13 @@ All traffic is started from the outside. A workload's own packets would correct 
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections import defaultdict
 from dataclasses import replace
 from functools import cache
 
 import pytest
+from tests.lab.gateways.idle_support import LONG_S, SHORT_S
 from tests.lab.labs import Topology, await_healthy
 from tests.lab.steady import reasons
 from tests.waiting import eventually_sync
@@ -27,7 +27,6 @@ from ovenbird_lab.lab import machines
 from ovenbird_lab.lab.topology import OUTSIDE
 from ovenbird_lab.lab.wiring import in_network_of
 
-LONG_S, SHORT_S = int(os.environ.get("OVENBIRD_IDLE_S", "600")), 45
 TUTORIAL = "plain-three"
 LABS = (TUTORIAL, "bond-dedicated", "vlan-two")
 NEAR, FAR = Place(OUTSIDE, "near"), Place(OUTSIDE, "far")

@@ -6,12 +6,19 @@ import contextlib
 import json
 import shlex
 import sys
-from collections.abc import Iterator
 from functools import partial
 
 import pytest
 from tests.lab.blocking import blocked_port
-from tests.lab.hosts.test_join import ovenbird
+from tests.lab.gateways.replication_support import (
+    FOREIGN,
+    GUEST,
+    await_replicas,
+    established,
+    lost,
+)
+from tests.lab.gateways.replication_support import site as site  # noqa: PLC0414 - a fixture
+from tests.lab.hosts.join_support import ovenbird
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -26,11 +33,10 @@ from ovenbird_lab.drill.connections.site import (
     Site,
     open_cases,
     prepared_site,
-    wait_until,
 )
-from ovenbird_lab.drill.connections.traffic import Endpoint, survivors
+from ovenbird_lab.drill.connections.traffic import Endpoint
 from ovenbird_lab.drill.load.testbed import document
-from ovenbird_lab.lab.faults import Kill, LinkDown, Stop, heal
+from ovenbird_lab.lab.faults import Kill, LinkDown, Stop
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(Topology.of(LAB_FILE))]
@@ -43,40 +49,6 @@ def running(shared_lab: Lab) -> Site:
     site = prepared_site(shared_lab)
     site.first_mode = site.replication()["mode"]
     return site
-
-
-@pytest.fixture
-def site(running: Site) -> Iterator[Site]:
-    yield running
-    heal(running.lab)
-    running.lab.up()
-    for name in ("g1", "g2"):
-        wait_until(f"{name} is undrained", partial(running.api.post, "/v1/gateways/undrain", {"node": name}))
-    running.wait_healthy()
-    for name in ("g1", "g2"):  # all tests use the same ports, and a former active gateway keeps its closed connections
-        flush = partial(running.lab.node(name).run, ["ovs-appctl", "dpctl/flush-conntrack"])
-        eventually_sync(lambda flush=flush: flush().ok, within_s=20)  # its report may be from before a power cycle
-    running.wait_healthy()
-
-
-def lost(endpoints) -> dict[str, int]:
-    counts = survivors(endpoints.values())
-    assert counts
-    return {case: each.connections - each.survived for case, each in counts.items() if each.survived < each.connections}
-
-
-def established(site: Site, gateway: str) -> int:
-    return site.lab.node(gateway).run(["ovs-appctl", "dpctl/dump-conntrack"]).stdout.count("ESTABLISHED")
-
-
-def await_replicas(site: Site, at_least: int) -> dict:
-    def is_complete():
-        state = site.replication()
-        assert state.get("replicated") == state.get("connections", -1) >= at_least, state
-        assert not state["problem"], state
-        return state
-
-    return eventually_sync(is_complete, within_s=40, every_s=0.5)
 
 
 def await_warning(site: Site, *words: str) -> None:
@@ -279,19 +251,6 @@ def test_overfull_table_suspends_replication_and_keeps_the_replicas(site: Site) 
         assert lost(endpoints) == {}
 
 
-FOREIGN = """
--- lr-add {name} -- lrp-add {name} {name}-gw 0a:00:00:00:77:{n} 172.16.0.{n}/24
--- set Logical_Router {name} options:always_learn_from_arp_request=false options:dynamic_neigh_routers=true
--- lr-route-add {name} 0.0.0.0/0 172.16.0.254 -- lr-nat-add {name} snat 172.16.0.{n} 10.{n}.0.0/24
--- lrp-add {name} {name}-in 0a:00:00:00:78:{n} 10.{n}.0.1/24 -- ls-add {name}-net
--- lsp-add provider {name}-up -- lsp-set-type {name}-up router -- lsp-set-addresses {name}-up router
--- lsp-set-options {name}-up router-port={name}-gw nat-addresses=router
--- lsp-add {name}-net {name}-down -- lsp-set-type {name}-down router -- lsp-set-addresses {name}-down router
--- lsp-set-options {name}-down router-port={name}-in
--- lsp-add {name}-net {name}-vm -- lsp-set-addresses {name}-vm '0a:00:00:00:79:{n} 10.{n}.0.2'
--- acl-add {name}-net from-lport 1002 'inport == "{name}-vm" && ip' allow-related
--- acl-add {name}-net to-lport 1001 'outport == "{name}-vm" && ip' drop
-"""
 FOREIGN_ROWS = f"""
 ls-add provider -- lsp-add provider uplink -- lsp-set-type uplink localnet -- lsp-set-addresses uplink unknown
 -- lsp-set-options uplink network_name=ext
@@ -300,13 +259,6 @@ ls-add provider -- lsp-add provider uplink -- lsp-set-type uplink localnet -- ls
 -- --id=@a create HA_Chassis chassis_name=g1 priority=20 -- --id=@b create HA_Chassis chassis_name=g2 priority=10
 -- --id=@group create HA_Chassis_Group name=incus ha_chassis=@a,@b -- set Logical_Router_Port incus-gw ha_chassis_group=@group
 """  # noqa: E501
-GUEST = """
-ip netns add {name}; ip link add {name} type veth peer name eth0 address 0a:00:00:00:79:{n} mtu 1400 netns {name}
-ip link set {name} up; ip -n {name} link set eth0 up; ip -n {name} address add 10.{n}.0.2/24 dev eth0
-ip -n {name} route add default via 10.{n}.0.1; ip netns exec {name} ethtool -K eth0 tx off
-ovs-vsctl add-port br-int {name} -- set Interface {name} external_ids:iface-id={name}-vm
-ip netns exec {name} ping -c1 -w20 -i0.2 172.16.0.254
-"""
 
 
 @pytest.mark.destructive

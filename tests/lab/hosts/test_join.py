@@ -5,13 +5,23 @@ from __future__ import annotations
 import json
 import re
 import signal
-import sys
 import time
 from pathlib import Path
 
 import pytest
-from tests.core.pki.test_external_ca import RSA_KEY, pem, site
 from tests.lab.blocking import blocked_port
+from tests.lab.hosts.join_support import (
+    FAKETIME,
+    OVENBIRD,
+    asked,
+    enter,
+    is_healthy,
+    members,
+    ovenbird,
+    own_authority_of,
+    status,
+    token,
+)
 from tests.lab.labs import Topology
 from tests.waiting import complete_lines, eventually_sync
 
@@ -21,15 +31,12 @@ from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
-from ovenbird_lab.lab.process import Completed
 from ovenbird_lab.lab.readiness import get_status
 
 HOSTS = Topology.sized(central=3, gateways=1, computes=0, agents=False)
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300), pytest.mark.topology(HOSTS)]
 
-FAKETIME = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
 CONFIGURATION = "/var/lib/ovenbird/cluster.yaml"
-OVENBIRD = str(Path(sys.prefix) / "bin" / "ovenbird")
 
 
 @pytest.fixture
@@ -61,42 +68,6 @@ def create_cluster(lab: Lab) -> None:
         eventually_sync(lambda count=count: is_healthy(lab, count), within_s=60, every_s=0.5)
 
 
-def ovenbird(node: Node, *words: str) -> Completed:
-    return node.run([OVENBIRD, *words], timeout_s=60)
-
-
-def asked(node: Node, *words: str) -> dict:
-    return json.loads(ovenbird(node, *words, "-o", "json").checked(subject=node.name).stdout)
-
-
-def enter(node: Node, *words: str) -> dict:
-    """Run `init` or `join` on a host and then start its agent, as systemd does on real hosts."""
-    result = asked(node, *words)
-    start_agent(node)
-    return result
-
-
-def token(lab: Lab, host: str) -> str:
-    printed = ovenbird(lab.node("c1"), "host", "add", host).checked(subject=host).stdout
-    program, verb, word = printed.split()
-    assert (program, verb) == ("ovenbird", "join")
-    return word
-
-
-def is_healthy(lab: Lab, hosts: int) -> bool:
-    """Whether there are this many chassis and no problem, except that two Raft members tolerate no failure."""
-    seen = status(lab)
-    if len(seen.get("chassis", ())) != hosts:
-        return False
-    expected = ["database.two_members"] if len(seen["databases"]["nb"]["members"]) == 2 else []
-    assert [one["rule"] for one in seen["reasons"]] == expected, seen["reasons"]
-    return True
-
-
-def status(lab: Lab) -> dict:
-    return json.loads(ovenbird(lab.node("c1"), "status", "-o", "json").stdout or "{}")
-
-
 @pytest.mark.before("joined")
 @pytest.mark.destructive
 def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
@@ -120,14 +91,6 @@ def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
     assert {one["issuer"] for one in asked(third, "cert", "list")["certificates"]} == {"O=Network"}
     invitations = ["ovsdb-client", "dump", "unix:/run/ovenbird/db.sock", "Ovenbird", "Invitation", "host"]
     eventually_sync(lambda: not {"c2", "c3"} & set(first.run(invitations).checked().stdout.split()), within_s=10)
-
-
-def own_authority_of(node: Node) -> list[str]:
-    """Copy the site's CA to a host, and return the options that refer to it."""
-    files = {"--ca-cert": ("/run/site.pem", site().intermediate), "--ca-key": ("/run/site-key.pem", pem(RSA_KEY))}
-    for path, text in files.values():
-        node.path(path).write_text(text)
-    return [word for option, (path, _) in files.items() for word in (option, path)]
 
 
 def why_not(node: Node, *words: str) -> dict:
@@ -283,13 +246,6 @@ def test_non_central_host_is_removed_completely(cluster: Lab) -> None:
     )
     enter(gateway, "join", token(cluster, "g1"), "--uplink", "ext=eth1")
     eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
-
-
-def members(lab: Lab) -> dict[str, list[str]]:
-    """Return the member hosts of each database, or nothing while the agent is restarting."""
-    done = ovenbird(lab.node("c1"), "host", "list", "-o", "json")
-    result = json.loads(done.stdout)["databases"] if done.ok else {}
-    return {name: sorted(one["host"] for one in database["members"]) for name, database in result.items()}
 
 
 def on_all(*hosts: str) -> dict[str, list[str]]:

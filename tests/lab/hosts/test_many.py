@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 from bench.hosts import SIMULATOR, agent_starts, prepare_simulator, simulating, wait_healthy
-from tests.lab.hosts.test_join import ovenbird
+from tests.lab.hosts.join_support import ovenbird
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 

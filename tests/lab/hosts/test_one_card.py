@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.hosts.one_card_support import DECLARED, FLOATING, OUTSIDE
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -24,32 +25,6 @@ nodes:
   - {name: h3, roles: [gateway, compute]}
 """
 pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE, agents=False))]
-OUTSIDE, FLOATING = "172.16.0.254", "172.16.0.102"
-DECLARED = f"""
-kind: ExternalNetwork
-name: public
-spec: {{physnet: ext, cidr: 172.16.0.0/24, gateway: {OUTSIDE}, pool: [172.16.0.100-172.16.0.199]}}
----
-kind: Router
-name: r1
-spec: {{external: {{network: public}}}}
----
-kind: Network
-name: blue
-spec: {{cidr: 192.168.1.0/24, router: r1}}
----
-kind: Port
-name: vm1
-spec: {{network: blue}}
----
-kind: Port
-name: vm2
-spec: {{network: blue}}
----
-kind: FloatingIP
-name: web
-spec: {{network: public, port: vm2, address: {FLOATING}}}
-"""
 DROP_BRIDGE_INPUT = 'table inet deaf { chain input { type filter hook input priority -300; iifname "br-ext" drop; }; }'
 
 

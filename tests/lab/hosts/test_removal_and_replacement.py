@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from tests.lab.cluster.hosts.test_operations import kill_agent
+from tests.lab.cluster.hosts.operations_support import kill_agent
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 

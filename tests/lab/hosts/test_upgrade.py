@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import json
 import shutil
-import signal
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.daemons.hosts.test_upgrade import source_of
-from tests.lab.access.test_clients import certify, writes
-from tests.lab.hosts.test_join import asked, ovenbird
+from tests.daemons.hosts.upgrade_support import source_of
+from tests.lab.access.clients_support import certify, writes
+from tests.lab.hosts.join_support import asked, ovenbird
+from tests.lab.hosts.upgrade_support import install
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab.lab import Lab
-from ovenbird_lab.lab.node import Node, start_agent
+from ovenbird_lab.lab.node import Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.destructive]
 
@@ -55,14 +55,6 @@ def in_rows(node: Node) -> dict[str, str]:
 
 def lasting(marks: dict[str, str]) -> dict[str, str]:
     return {key: text for key, text in marks.items() if key.startswith((":join:c", ":join:n1", ":left:n3", ":client:"))}
-
-
-def install(node: Node, code: Path | None) -> None:
-    """Restart a host's agent with an older version, or with this one."""
-    agent = node.daemon("agent")
-    agent.signal(signal.SIGTERM)
-    assert agent.wait_gone(timeout_s=30)
-    start_agent(node, variables={"PYTHONPATH": str(code)} if code else None)
 
 
 def declare_everywhere(lab: Lab, when: str) -> None:

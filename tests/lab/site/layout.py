@@ -7,7 +7,7 @@ import re
 import time
 from contextlib import contextmanager
 
-from tests.lab.cluster.gateways.test_failover import outages_ms, passed, traffic
+from tests.lab.cluster.gateways.failover_support import outages_ms, passed, traffic
 from tests.lab.cluster.site import SMALL, SMALL_LAB_FILE, Site, quiet
 from tests.lab.labs import IN_GUEST, Topology
 from tests.waiting import eventually_sync

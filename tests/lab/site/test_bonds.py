@@ -8,6 +8,7 @@ import pytest
 from tests.lab.cluster.site import DISTRIBUTED, FLOATING, OUTSIDE, R1, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST
+from tests.lab.site.bonds_support import bond, change_member, is_linux
 from tests.lab.site.layout import LAYOUT, await_headline, host_with, move_r1, outage_below
 from tests.waiting import eventually_sync
 
@@ -34,19 +35,6 @@ ip link set $0 up
 ovs-vsctl add-port br-int $0 -- set Interface $0 external_ids:iface-id=$0
 """
 """Without attached-mac, as LXC does it."""
-
-
-def bond(site: Site, host: str) -> dict:
-    return site.facts(host)["bonds"]["bond0"]
-
-
-def is_linux(site: Site, host: str) -> bool:
-    return site.lab.node(host).spec.bond == "linux"
-
-
-def change_member(site: Site, host: str, member: str) -> None:
-    linux, ovs = "ip link set bond0 type bond active_slave", "ovs-appctl bond/set-active-member bond0"
-    shell(site.lab.node(host), f"{linux if is_linux(site, host) else ovs} {member}")
 
 
 def lose_members(site: Site, gateway: str) -> None:

@@ -6,11 +6,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-from tests.daemons.hosts.test_upgrade import source_of
+from tests.daemons.hosts.upgrade_support import source_of
 from tests.lab.cluster.site import ADDRESS, SMALL, SMALL_LAB_FILE, Site, ping
 from tests.lab.guest_events import shell
-from tests.lab.hosts.test_join import ovenbird
-from tests.lab.hosts.test_upgrade import install
+from tests.lab.hosts.join_support import ovenbird
+from tests.lab.hosts.upgrade_support import install
 from tests.lab.labs import Topology, await_healthy
 from tests.lab.site.layout import host_with, outage_below
 from tests.waiting import eventually_sync

@@ -7,12 +7,12 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.gateways.test_address_conflicts import assigned, reasons
+from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons
 from tests.lab.cluster.site import DISTRIBUTED, DUAL_PUBLIC, FLOATING, SMALL, SMALL_LAB_FILE, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST, Topology
+from tests.lab.site.bonds_support import bond, change_member
 from tests.lab.site.layout import move_r1
-from tests.lab.site.test_bonds import bond, change_member
 from tests.waiting import eventually_sync
 
 from ovenbird.host.drift.reflection import REFLECTS

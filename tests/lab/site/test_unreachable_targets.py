@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from tests.lab.labs import Topology, await_healthy
-from tests.lab.workloads.test_load_balancers import VIP, answers, checked, cli, cli_status
+from tests.lab.workloads.load_balancers_support import VIP, answers, checked, cli, cli_status
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Kill, LinkDown, Partition, PowerOff, heal

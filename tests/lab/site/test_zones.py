@@ -7,7 +7,7 @@ import time
 
 import pytest
 from tests.lab.cluster.site import Site
-from tests.lab.gateways.test_replication import await_replicas, lost
+from tests.lab.gateways.replication_support import await_replicas, lost
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync

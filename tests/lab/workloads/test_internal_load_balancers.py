@@ -10,18 +10,18 @@ from functools import partial
 import pytest
 from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import own_address6
-from tests.lab.cluster.workloads.test_load_balancer_targets import answers as await_answers
-from tests.lab.cluster.workloads.test_load_balancer_targets import serving
+from tests.lab.cluster.workloads.load_balancer_targets_support import answers as await_answers
+from tests.lab.cluster.workloads.load_balancer_targets_support import serving
 from tests.lab.connections import Streams
 from tests.lab.guest_events import LiveMigration, shell
 from tests.lab.labs import GATEWAY_PAIR
-from tests.lab.workloads.test_load_balancers import checked, cli, shown
+from tests.lab.workloads.internal_load_balancers_support import capabilities_of
+from tests.lab.workloads.load_balancers_support import checked, cli, shown
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.capabilities import Capabilities
 from ovenbird.process.waiting import attempts
 from ovenbird_lab.lab.lab import Lab
-from ovenbird_lab.lab.node import Node, Workload
+from ovenbird_lab.lab.node import Workload
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(GATEWAY_PAIR)]
 
@@ -88,11 +88,6 @@ ip -n mover link set eth0 address {MOVER_MAC} up
 ip -n mover address add {MOVER_ADDRESS}/24 dev eth0
 ovs-vsctl add-port br-int mover -- set Interface mover external_ids:iface-id=mover
 """
-
-
-def capabilities_of(central: Node) -> Capabilities:
-    version = central.run(["ovsdb-client", "get-schema-version", "unix:/run/ovn/ovnnb_db.sock", "OVN_Northbound"])
-    return Capabilities(version.checked().stdout.strip())
 
 
 def balancer(name: str, port: int, *targets: str, target_port: int = 8080, **fields: object) -> str:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
+from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons
 from tests.lab.cluster.site import DECLARED, DISTRIBUTED, DUAL_PUBLIC, FLOATING, R1, VLAN, Site
 from tests.waiting import eventually_sync
 
@@ -35,15 +35,6 @@ def machine(site: Site, name: str, *addresses: str, tag: str = "") -> Iterator[N
         yield
     finally:
         site.outside.run(["sh", "-c", f"ovs-vsctl del-port br-trunk {name}; ip netns del {name}; ip neigh flush all"])
-
-
-def reasons(site: Site) -> list[dict[str, Any]]:
-    return [one for one in site.status()["reasons"] if one["rule"].startswith("address.")]
-
-
-def assigned(site: Site, kind: str, name: str) -> dict[str, str]:
-    found: dict[str, str] = site.api.get(f"/v1/objects/{kind}/{name}")["assigned"]
-    return found
 
 
 def test_conflict_is_reported_for_every_kind_of_address(breakable: Site) -> None:

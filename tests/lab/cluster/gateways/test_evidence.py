@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.cluster.gateways.test_failover import PORTS
+from tests.lab.cluster.gateways.evidence_support import expect, reported
+from tests.lab.cluster.gateways.failover_support import PORTS
 from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, FULL, GATEWAYS, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync
 
@@ -17,22 +18,11 @@ from ovenbird_lab.lab.node import Node, restart_agent, start_agent
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
-NAMED_WITHIN_S = 30
 UNCABLED = """
 {kind: ExternalNetwork, name: uncabled, spec: {physnet: ext, vlan: 77, cidr: 172.18.0.0/24, gateway: 172.18.0.254}}
 ---
 {kind: Router, name: stranded, spec: {external: {network: uncabled, address: 172.18.0.2}}}
 """
-
-
-def reported(site: Site, rule: str, subject: str) -> str:
-    """Return the messages of a rule about a subject."""
-    found = [one for one in site.status()["reasons"] if (one["rule"], one["subject"]) == (rule, subject)]
-    return "; ".join(one["message"] for one in found)
-
-
-def expect(site: Site, rule: str, subject: str, text: str) -> None:
-    eventually_sync(lambda: text in reported(site, rule, subject), within_s=NAMED_WITHIN_S, every_s=0.5)
 
 
 @contextmanager

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
+from tests.lab.cluster.gateways.failover_support import PORTS, STREAMS, flows, outages_ms, traffic
 from tests.lab.cluster.site import (
     FLOATING,
     OUTSIDE,
-    OUTSIDE_VLAN,
-    SPACING_MS,
     VLAN,
     Capture,
     Site,
@@ -21,55 +18,12 @@ from tests.lab.cluster.site import (
 )
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird_lab.drill.load.load import Load, Stream
-from ovenbird_lab.drill.record.outage import Record, largest
 from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, PowerOff
 
 pytestmark = pytest.mark.lab
 
 ANNOUNCED_WITHIN_S = 5.0
 """ovn-controller announces 1 s after it claims a port, and BFD detection comes before that."""
-STREAMS = {
-    "r1": (
-        Stream(name="snat", node="n1", workload="vm1", target=OUTSIDE),
-        Stream(name="floating-ip", node="n2", workload="vm2", target=OUTSIDE),
-        Stream(name="from-outside", node="outside", workload="", target=FLOATING),
-    ),
-    "tenant": (Stream(name="vlan", node="n1", workload="vm4", target=OUTSIDE_VLAN),),
-}
-PORTS = {"r1": "cr-r1_public", "tenant": "cr-tenant_tenant-uplink"}
-
-
-@contextmanager
-def traffic(site: Site, router: str = "r1") -> Iterator[Load]:
-    """Run every kind of traffic through a router's gateway."""
-    for stream in STREAMS[router]:
-        eventually_sync(lambda stream=stream: flows(site, stream), within_s=10)
-    with Load(site.lab, STREAMS[router], interval_ms=SPACING_MS) as load:
-        assert not load.wait_flowing(timeout_s=30)  # or the probes' start would count as an outage
-        yield load
-
-
-def flows(site: Site, stream: Stream) -> bool:
-    node = site.lab.node(stream.node)
-    return ping(node.workload(stream.workload) if stream.workload else node, stream.target)
-
-
-def passed(load: Load, since_ns: int, *, packets: int = 60, router: str = "r1") -> None:
-    """Wait until every stream has delivered `packets` packets since `since_ns` (60 is 1.5 s of traffic)."""
-
-    def have() -> bool:
-        counts = {
-            stream.name: sum(at_ns > since_ns for _, at_ns in load.received(stream.name)) for stream in STREAMS[router]
-        }
-        assert min(counts.values()) >= packets, counts
-        return True
-
-    eventually_sync(have, within_s=20, every_s=0.2)
-
-
-def outages_ms(records: Sequence[Record], start_ns: int, end_ns: int) -> dict[str, float]:
-    return {record.name: largest(record, start_ns, end_ns).ms for record in records}
 
 
 def fail(site: Site, fault: Fault, *, router: str = "r1", active: str, standby: str) -> int:

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from tests.lab.blocking import blocked_port
-from tests.lab.cluster.gateways.test_failover import outages_ms, passed, traffic
+from tests.lab.cluster.gateways.failover_support import outages_ms, passed, traffic
 from tests.lab.cluster.site import CENTRALS, FULL, R1, Capture, Site, seconds_of
 from tests.measuring import not_measured
 from tests.waiting import complete_lines, eventually, eventually_sync

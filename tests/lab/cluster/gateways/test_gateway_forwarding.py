@@ -6,6 +6,7 @@ import time
 from collections import Counter
 
 import pytest
+from tests.lab.cluster.gateways.gateway_forwarding_support import lost, moves
 from tests.lab.cluster.site import GATEWAYS, OUTSIDE, OUTSIDE_VLAN, ping, seconds_of
 from tests.lab.labs import IN_GUEST
 from tests.waiting import eventually_sync
@@ -22,17 +23,6 @@ def inject(site, kind, node, **parameters):
     fault = make_fault(site.lab, kind, [node], **parameters)
     fault.inject()
     return fault
-
-
-def lost(site, count=50, interval_s=0.02):
-    """Return how many full-size pings of a workload get no reply."""
-    words = ["ping", "-q", f"-c{count}", f"-i{interval_s}", "-W1", "-s1400", OUTSIDE]
-    return count - int(re.search(r"(\d+) received", site.workload("vm1").run(words, timeout_s=60).stdout)[1])
-
-
-def moves(site, since_s):
-    changes = site.api.get("/v1/gateways/history", query={"router": "r1"})["changes"]
-    return [(one["to"], one["cause"]) for one in changes if one["at_ms"] > 1000 * since_s]
 
 
 def has_copy(site, name):

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
-import re
 import time
 from typing import Any
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.gateways.test_failover import PORTS, flows, outages_ms, traffic
-from tests.lab.cluster.gateways.test_failover import STREAMS as THROUGH
+from tests.lab.cluster.gateways.failover_support import PORTS, flows, outages_ms, traffic
+from tests.lab.cluster.gateways.failover_support import STREAMS as THROUGH
+from tests.lab.cluster.gateways.gateway_health_support import HOLD_DOWN_S, answers
 from tests.lab.cluster.site import FULL, GATEWAYS, OUTSIDE, R1, Site, ping
 from tests.waiting import complete_lines, eventually, eventually_sync
 
@@ -20,8 +20,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 MOVED_WITHIN_MS = 3000
 REPAIRED_WITHIN_S = 3.0
-HOLD_DOWN_S = 3.0
-"""As configured in the lab file."""
 FAILBACK_S = 5.0
 """As declared for the site's routers."""
 STALL_S = 0.9
@@ -193,14 +191,6 @@ def estimated(site: Site, lost: str, active: str, since_ms: int) -> dict[str, An
 def without_next_hop(site: Site) -> set[str]:
     """Return the gateways that report the next hop as down."""
     return {one["name"] for one in site.status().get("fitness", ()) if any(OUTSIDE in bad for bad in one["bad"])}
-
-
-def answers(site: Site, address: str) -> tuple[int, int]:
-    """Send ARP requests from the upstream host, and return the numbers of requests and replies."""
-    argv = ["arping", "-b", "-w", "3", "-I", "br-trunk", address]
-    output = site.outside.run(argv, timeout_s=10).stdout
-    sent, received = re.findall(r"Sent (\d+) probes|Received (\d+) response", output)
-    return int(sent[0]), int(received[1])
 
 
 def test_stalled_switch_is_not_mistaken_for_a_dead_next_hop(breakable: Site) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.lab.cluster.gateways.test_failover import PORTS, outages_ms, traffic
-from tests.lab.cluster.gateways.test_gateway_health import HOLD_DOWN_S, answers
+from tests.lab.cluster.gateways.failover_support import PORTS, outages_ms, traffic
+from tests.lab.cluster.gateways.gateway_health_support import HOLD_DOWN_S, answers
 from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, R1, Site, ping
 from tests.waiting import eventually_sync
 

@@ -6,7 +6,8 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.gateways.test_failover import PORTS
+from tests.lab.cluster.gateways.failover_support import PORTS
+from tests.lab.cluster.gateways.outside_changes_support import HARDWARE_ADDRESS, _outside, replace_upstream
 from tests.lab.cluster.site import DECLARED, FULL, OUTSIDE, OUTSIDE6, VLAN, Site, own_address6, ping
 from tests.releases import OVN
 from tests.waiting import eventually_sync, stays_true
@@ -27,7 +28,6 @@ PREFIXED_SERVERS = f"{SERVER}/24", f"{SERVER6}/64"
 FOUND_S = 30
 """The manual promises this time for a replaced server."""
 BEHIND = [f"10.50.0.{number}" for number in range(1, 9)]
-HARDWARE_ADDRESS = "/sys/class/net/br-trunk/address"
 SOON_S = 10
 ADDED = """
 {kind: Network, name: changing, spec: {cidr: 192.168.71.0/24, cidr6: "2001:db8:71::/64", router: r1}}
@@ -80,18 +80,6 @@ def _spec(site: Site, kind: str, name: str) -> dict[str, object]:
 
 def _apply(site: Site, kind: str, name: str, spec: dict[str, object]) -> None:
     site.apply(json.dumps({"kind": kind, "name": name, "spec": spec}))
-
-
-def _outside(site: Site, script: str) -> None:
-    site.outside.run(["sh", "-ec", script], timeout_s=10).checked(subject=script)
-
-
-def replace_upstream(site: Site, setting: str) -> None:
-    """Change the upstream router's MAC address, and restore the IPv6 address that the kernel removes with it."""
-    before = site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout
-    _outside(site, f"ovs-vsctl {setting}")
-    eventually_sync(lambda: site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout != before, within_s=10)
-    _outside(site, f"ip -6 addr replace {OUTSIDE6}/64 dev br-trunk nodad")
 
 
 def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -> None:

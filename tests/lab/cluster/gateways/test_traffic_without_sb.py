@@ -15,8 +15,8 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from tests.lab.cluster.gateways.test_outside_changes import replace_upstream
-from tests.lab.cluster.networks.test_dns import BLUE, dhcp_settings, found
+from tests.lab.cluster.gateways.outside_changes_support import replace_upstream
+from tests.lab.cluster.networks.dns_support import BLUE, dhcp_settings, found
 from tests.lab.cluster.site import (
     ADDRESS,
     DISTRIBUTED,
@@ -29,7 +29,7 @@ from tests.lab.cluster.site import (
     own_address6,
     ping,
 )
-from tests.lab.cluster.workloads.test_load_balancer_targets import holding
+from tests.lab.cluster.workloads.load_balancer_targets_support import holding
 from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync

@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from tests.lab.cluster.gateways.test_gateway_forwarding import lost, moves
+from tests.lab.cluster.gateways.gateway_forwarding_support import lost, moves
 from tests.lab.drift.changes import output
 from tests.waiting import eventually_sync
 

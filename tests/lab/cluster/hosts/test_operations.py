@@ -12,7 +12,8 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from tests.lab.cluster.hosts.test_upgrade import has_rebooted, set_mark
+from tests.lab.cluster.hosts.operations_support import kill_agent
+from tests.lab.cluster.hosts.upgrade_support import has_rebooted, set_mark
 from tests.lab.cluster.site import CENTRALS, FULL, Site, quiet
 from tests.waiting import eventually_sync
 
@@ -43,12 +44,6 @@ def held_halfway(executor: Node, target: Node, words: tuple[str, ...]) -> Iterat
         os.killpg(command.pid, signal.SIGKILL)
         command.wait(10)
         agent.signal(signal.SIGCONT)
-
-
-def kill_agent(node: Node) -> None:
-    agent = node.daemon("agent")
-    agent.signal(signal.SIGKILL)
-    assert agent.wait_gone(timeout_s=10)
 
 
 def leaders(site: Site) -> set[str | None]:

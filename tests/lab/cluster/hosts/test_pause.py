@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping
-from tests.lab.cluster.status.test_check import nbctl
+from tests.lab.cluster.status.check_support import nbctl
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, Refused, UserError

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.lab.cluster.gateways.test_evidence import expect
-from tests.lab.cluster.gateways.test_failover import PORTS, outages_ms, traffic
+from tests.lab.cluster.gateways.evidence_support import expect
+from tests.lab.cluster.gateways.failover_support import PORTS, outages_ms, traffic
 from tests.lab.cluster.site import GATEWAYS, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync, stays_true
 

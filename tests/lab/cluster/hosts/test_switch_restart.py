@@ -6,7 +6,8 @@ import signal
 import time
 
 import pytest
-from tests.lab.cluster.gateways.test_failover import STREAMS, flows, outages_ms, traffic
+from tests.lab.cluster.gateways.failover_support import STREAMS, flows, outages_ms, traffic
+from tests.lab.cluster.hosts.switch_restart_support import serving
 from tests.lab.cluster.site import GATEWAYS, Site
 from tests.releases import OVN
 from tests.waiting import eventually_sync
@@ -16,13 +17,6 @@ from ovenbird.process.daemons.supervisor import DAEMON_RETURNED
 from ovenbird_lab.lab.faults import Kill, Partition
 
 pytestmark = pytest.mark.lab
-
-
-def serving(site: Site, node: str) -> tuple[str, bool]:
-    """Return the pid of the released ovs-vswitchd, and whether the next one will be held."""
-    (row,) = site.vswitch(node, "Open_vSwitch", "other_config", "external_ids")
-    pid = row["external_ids"].get("ovenbird-serving", "").partition(" ")[0]
-    return pid, row["other_config"].get("flow-restore-wait") == "true"
 
 
 def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site) -> None:

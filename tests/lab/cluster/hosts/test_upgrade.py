@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from tests.lab.cluster.hosts.upgrade_support import has_rebooted, set_mark
 from tests.lab.cluster.site import FULL, GATEWAYS, Site
 from tests.waiting import eventually_sync
 
@@ -12,20 +13,6 @@ from ovenbird.model.errors import Refused
 from ovenbird.model.records.marks import UPGRADE_MARK
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
-
-
-def has_rebooted(site: Site) -> None:
-    """Simulate a reboot by changing the stored boot ID, because all lab nodes share their kernel's."""
-    (mark,) = (row["value"] for row in site.ovenbird_rows("Record", "key", "value") if row["key"] == UPGRADE_MARK)
-    set_mark(site, UPGRADE_MARK, json.dumps({**json.loads(mark), "boot_id": "an earlier one"}))
-
-
-def set_mark(site: Site, key: str, value: str) -> None:
-    """Write a mark as an older version does."""
-    steps = [["marks", "delete", ["set", [key]]], ["marks", "insert", ["map", [[key, value]]]]]
-    change = {"op": "mutate", "table": "Cluster", "where": [], "mutations": steps}
-    words = ["ovsdb-client", "--timeout=5", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", change])]
-    site.central().run(words, timeout_s=10).checked(subject="transact")
 
 
 def drained(site: Site) -> list[str]:

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from itertools import product
 
 import pytest
+from tests.lab.cluster.networks.dns_support import BLUE, dhcp_settings, found
 from tests.lab.cluster.site import ADDRESS, OUTSIDE, Site
 from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.lab
 
-BLUE = "{{kind: Network, name: blue, spec: {{cidr: 192.168.1.0/24, router: r1{}}}}}"
 FAR = "192.0.2.80"
 UPSTREAM = f"""
 import socket
@@ -29,20 +29,6 @@ while True:
     header = asked[:2] + bytes((0x81, 0x80 if is_known else 0x83, 0, 1, 0, is_address, 0, 0, 0, 0))
     answer = bytes((0xC0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4)) + socket.inet_aton("{FAR}")
     server.sendto(header + asked[12:end] + answer * is_address, client)
-"""
-LEASE = """
-cat > /run/told.sh << 'END'
-#!/bin/sh
-[ "$1" = bound ] && printf 'search %s\\nnameserver %s\\n' "$domain" "$dns"
-END
-chmod +x /run/told.sh
-udhcpc -i eth0 -f -n -q -t 5 -T 1 -s /run/told.sh 2> /dev/null
-"""
-RESOLVE = """
-printf '%s' "$1" > /run/resolv.conf
-mount --bind /run/resolv.conf /etc/resolv.conf
-shift
-getent "$@"
 """
 
 
@@ -59,18 +45,6 @@ def named(whole: Site) -> Iterator[Site]:
     server.wait(timeout=10)
     server.stdout.close()
     eventually_sync(lambda: not whole.nb("DNS", "records"), within_s=10)
-
-
-def dhcp_settings(site: Site, name: str) -> str:
-    """Return the DNS settings that DHCP gives a workload, in resolv.conf format."""
-    return site.workload(name).run(["sh", "-c", LEASE], timeout_s=20).stdout
-
-
-def found(site: Site, name: str, *words: str) -> set[str]:
-    """Return the distinct words of a lookup by a workload's resolver, with the settings that DHCP provides."""
-    settings = "search blue.example\nnameserver " + OUTSIDE + "\n"
-    argv = ["unshare", "-m", "sh", "-c", RESOLVE, "sh", settings, *words]
-    return set(site.workload(name).run(argv, timeout_s=40).stdout.split())
 
 
 @pytest.mark.ci

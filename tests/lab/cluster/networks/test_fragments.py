@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 from tests.lab.cluster.datagrams import Datagram, echoing, replies
 from tests.lab.cluster.site import Site, ping
-from tests.lab.cluster.workloads.test_security_groups import attach
+from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.waiting import eventually_sync
 
 from ovenbird.model.manifests.documents import parse_documents

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.cluster.site import DUAL_PUBLIC, Site, ping
-from tests.lab.cluster.workloads.test_security_groups import attach
+from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.lab.connections import Streams
 from tests.lab.differential.wire import entered
 from tests.lab.guest_events import narrow_path, shell

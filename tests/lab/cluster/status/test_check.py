@@ -7,12 +7,11 @@ import time
 
 import pytest
 from tests.lab.cluster.site import FULL, SPACING_MS, VLAN, Site, ping
+from tests.lab.cluster.status.check_support import nbctl
 from tests.lab.guest_events import shell
 from tests.waiting import eventually_sync
 
-from ovenbird.model.cluster import Database
 from ovenbird.plan.objects.names import external_switch
-from ovenbird.process.system.keys import command_options
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 
@@ -53,12 +52,6 @@ AS_GROUP = f"""
 -- clear Logical_Router_Port {ELDER}-out gateway_chassis
 """
 """The command from docs/how-to/gateway-maintenance.md."""
-
-
-def nbctl(site: Site, words: str) -> None:
-    reach = command_options(site.lab.spec.cluster(), Database.NB)
-    argv = ["ovn-nbctl", "--timeout=10", *reach, *words.split()]
-    site.central().run(argv, timeout_s=15).checked(subject="ovn-nbctl")
 
 
 @pytest.mark.ci

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from tests.interfaces.command import PROGRAM
 from tests.lab.cluster.site import FULL, Site
+from tests.lab.cluster.status.drills_support import drill_objects
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
@@ -23,10 +24,6 @@ from ovenbird_lab.lab import faults
 from ovenbird_lab.lab.faults.daemons import Kill
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
-
-
-def drill_objects(site: Site) -> list[str]:
-    return [item["name"] for item in site.api.get("/v1/objects")["objects"] if item["name"].startswith("drill-")]
 
 
 class Harmless(Kill):

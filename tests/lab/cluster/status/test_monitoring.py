@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.interfaces.http.test_api import ask
+from tests.interfaces.http.api_support import ask
 from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, Site
 from tests.lab.prometheus import EXAMPLES, configure, firing, prometheus, query_labels, scrape_errors
 from tests.waiting import eventually_sync

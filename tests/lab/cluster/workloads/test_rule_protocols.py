@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
 from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.site import OUTSIDE, Site, own_address6, ping
-from tests.lab.cluster.workloads.test_security_groups import attach
+from tests.lab.cluster.workloads.rule_protocols_support import arrived
+from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.node import Workload
@@ -31,48 +30,6 @@ DECLARED = f"""
 RULES = """[
   {protocol: VRRP}, {protocol: gre}, {protocol: esp}, {protocol: ah}, {protocol: ospf}, {protocol: igmp},
   {protocol: "253"}, {protocol: sctp, ports: [3868]}, {protocol: icmpv6, types: [echo-request]}]"""
-RECEIVE = """
-import json, selectors, socket, struct, sys
-selector, seen = selectors.DefaultSelector(), set()
-for family in (socket.AF_INET, socket.AF_INET6):
-    for protocol in (2, 47, 50, 51, 89, 112, 132, 253, 254):
-        raw = socket.socket(family, socket.SOCK_RAW, protocol)
-        selector.register(raw, 1)
-        index = socket.if_nametoindex("eth0")
-        if protocol == 112 and family == socket.AF_INET:
-            raw.setsockopt(0, socket.IP_ADD_MEMBERSHIP, socket.inet_aton("224.0.0.18") + struct.pack("ii", 0, index))
-        elif protocol == 112:
-            raw.setsockopt(41, socket.IPV6_JOIN_GROUP, socket.inet_pton(family, "ff02::12") + struct.pack("i", index))
-print("up", flush=True)
-sys.stdin.readline()
-while ready := selector.select(0.5):
-    seen |= {key.fileobj.recv(999).rpartition(b"probe ")[2].strip().decode("latin1") for key, _ in ready}
-print(json.dumps(sorted(seen)))
-"""
-SEND = """
-import socket, struct, sys
-def sctp_init(port, text):
-    chunk = struct.pack("!BBHIIHHIHH", 1, 0, 24 + len(text), 1, 9999, 1, 1, 1, 0x8005, 4 + len(text)) + text
-    crc = 0xFFFFFFFF
-    for byte in struct.pack("!HHII", 5000, port, 0, 0) + chunk:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
-    return struct.pack("!HHI", 5000, port, 0) + struct.pack("<I", crc ^ 0xFFFFFFFF) + chunk
-for probe in sys.argv[1:]:
-    what, address = probe.split("@")
-    protocol, _, detail = what.partition("/")
-    text = f"probe {probe}".ljust(64).encode()
-    data = bytes(24) + text
-    if protocol == "132":
-        data = sctp_init(int(detail), text)
-    elif protocol == "51":
-        data = bytes([int(detail), 4]) + bytes(22) + text
-    family, *_, target = socket.getaddrinfo(address, None)[0]
-    with socket.socket(family, socket.SOCK_RAW, int(protocol)) as raw:
-        for _ in range(2):
-            raw.sendto(data, target)
-"""
 
 
 @pytest.fixture(scope="module")
@@ -92,15 +49,6 @@ def declare(site: Site, *, sending: str, receiving: str, more: str = "") -> None
     text = "".join(f"---\n{{kind: SecurityGroup, name: {name}, spec: {spec}}}\n" for name, spec in groups.items())
     done = site.cli("apply", "-f", "-", "--wait", given=f"{text}---\n{more}")
     assert done.status == 0, done
-
-
-def arrived(sender: Workload, receiver: Workload, probes: set[str]) -> set[str]:
-    """Send each `PROTOCOL[/DETAIL]@ADDRESS`, and return those that arrive."""
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with receiver.popen(["python3", "-c", RECEIVE], **pipes) as listening:
-        assert listening.stdout.readline() == "up\n"
-        sender.run(["python3", "-c", SEND, *sorted(probes)], timeout_s=20).checked(subject="sender")
-        return probes & set(json.loads(listening.communicate("\n", timeout=20)[0]))
 
 
 @pytest.mark.parametrize("direction", ["in", "out"])

@@ -6,11 +6,12 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import ExitStack, closing
 
 import pytest
 from tests.lab.cluster.site import COMPUTES, OUTSIDE, Site, own_address6
+from tests.lab.cluster.workloads.security_groups_support import attach, talking
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import PowerOff
@@ -120,17 +121,6 @@ def is_answered(target):
 with ThreadPoolExecutor(40) as pool:
     print(json.dumps([target for target, is_it in zip(sys.argv[1:], pool.map(is_answered, sys.argv[1:])) if is_it]))
 """
-TALK = """
-import socket, sys
-with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as connection:
-    connection.settimeout(0.5)
-    for _ in sys.stdin:
-        try:
-            connection.send(b"x")
-            print("yes" if connection.recv(99) else "closed", flush=True)
-        except OSError:
-            print("no", flush=True)
-"""
 FLOOD = """
 import socket, struct, time
 raw = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
@@ -203,21 +193,6 @@ def guarded(whole: Site) -> Iterator[Guarded]:
     eventually_sync(lambda: not site.nb("Port_Group", "name") and not site.nb("ACL", "match"), within_s=10)
 
 
-def attach(site: Site, hosts: Mapping[str, str]) -> None:
-    """Attach ports, and wait until they are attached."""
-    for port, host in hosts.items():
-        spec = {"type": "namespace", "address": "dhcp"}
-        site.api.post("/v1/attachments", {"port": port, "node": host, "spec": spec})
-
-    def attached() -> bool:
-        there = site.api.get("/v1/attachments")["attachments"]
-        states = {one["port"]: (one.get("status") or {}).get("state") for one in there}
-        assert {port: states.get(port) for port in hosts} == dict.fromkeys(hosts, "attached")
-        return True
-
-    eventually_sync(attached, within_s=30)
-
-
 def serving(place: Workload) -> ExitStack:
     started = place.popen(["python3", "-c", SERVER], stdout=subprocess.PIPE, text=True, start_new_session=True)
     stack = ExitStack()
@@ -248,20 +223,6 @@ def as_declared(guarded: Guarded) -> bool:
     differ = {name: sorted(expected[name] ^ found[name]) for name in expected}
     assert not any(differ.values()), f"differs from what is declared: {differ}"
     return True
-
-
-@contextmanager
-def talking(place: Node | Workload, address: str, port: int) -> Iterator[Callable[[], bool]]:
-    """Keep a TCP connection open, and yield a function that checks for a reply within half a second."""
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with place.popen(["python3", "-c", TALK, address, str(port)], **pipes) as process:
-
-        def is_answered() -> bool:
-            print("ask", file=process.stdin, flush=True)
-            return process.stdout.readline() == "yes\n"
-
-        yield is_answered
-        process.stdin.close()
 
 
 @pytest.mark.ci
