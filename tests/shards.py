@@ -263,7 +263,7 @@ OTHERS = (
     Shard(name="kernel", paths=("tests/kernel/",), excluded=_IPSEC, packages=uml_kernel.PACKAGES, is_in_guest=True),
     Shard(name="kernel-ipsec", paths=_IPSEC, packages=(*uml_kernel.PACKAGES, *STRONGSWAN), is_in_guest=True),
     _kernel("balancers", _files("lab", "workloads/internal_load_balancers")),
-    _kernel("replication", _files("lab", "gateways/replication gateways/active_active")),
+    _kernel("replication", _files("lab", "gateways/replication gateways/active_active gateways/active_active_edits")),
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),

@@ -1,5 +1,6 @@
 """A gateway's agent in the simulation. Its watchers are models; its probers and its decision are the real ones."""
 
+import math
 from dataclasses import replace
 
 from tests.core.gateways.control_room import NEXT_HOP
@@ -104,6 +105,10 @@ class Agent:
     def _probe_next_hops(self):
         site, prober = self.site, self.prober
         prober.hear([message.probes["ext"] for message in self.messages.values()])
+        # A policer drops only ARP, so the routers' packets keep arriving. Other faults meet an idle gateway.
+        is_policed = site.faults.arp_per_s < math.inf and site.reaches(self.name, NEXT_HOP)
+        if is_policed and site.chassis[self.name].serving and not site.faults.is_idle:
+            prober.hops[NEXT_HOP].forwarded_s = site.now_s
         replies, self.replies = self.replies, []
         for probe in prober.tick(replies, site.now_s, site.now_s):
             site.arp_s[self.name].append(site.now_s)

@@ -150,3 +150,18 @@ def test_gateway_in_hold_down_after_a_failed_check_is_better_than_a_lossy_one():
     router = Router()
     assert router.run(1, failing={"g1": Fault.CUT_OFF}, g1=CLEAN, g2=CLEAN) == ["g1"]
     assert router.run(4, g1=CLEAN, g2=losing(20)) == ["g1", "g1", "g1", "g2"]
+
+
+def test_failed_check_still_moves_the_router_while_moves_for_loss_are_futile():
+    router = after_two_moves()
+    assert router.run(5, g1=CLEAN, g2=CLEAN, g3=losing(20))[-1] == "g1 g2"
+    assert router.run(1, failing={"g3": Fault.DEAD_ROUTE}, g1=CLEAN, g2=CLEAN, g3=losing(20)) == ["g2 g3"]
+
+
+def test_reason_is_the_worst_current_fault():
+    router = Router()
+    router.run(4, g1=losing(5), g2=CLEAN)
+    router.run(1, failing={"g1": Fault.CUT_OFF}, g1=losing(5), g2=CLEAN)
+    assert router.record.reasons["g1"].name == "check"
+    router.run(1, g1=losing(5), g2=CLEAN)
+    assert router.record.reasons["g1"].name == LOSS

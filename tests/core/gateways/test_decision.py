@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from tests.core.gateways.control_room import (
     NEXT_HOP,
+    PUBLIC,
     ControlRoom,
     declared_router,
     foreign_port,
@@ -22,6 +23,7 @@ from ovenbird.plan.gateways.order.priorities import PENDING_S
 from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, UPLINK
 from ovenbird.plan.gateways.values import Cause
+from ovenbird.plan.objects.inventory import Inventory
 
 both_kinds = pytest.mark.parametrize("kind", ["declared", "foreign"])
 
@@ -447,3 +449,17 @@ def test_drained_standby_comes_before_one_that_cannot_claim_the_router(kind):
     room.drained = {"g3"}
     room.run(5)
     assert room.order("r") == ("g1", "g3", "g2")
+
+
+def test_only_a_new_router_inherits_what_the_others_know_about_a_gateway():
+    routes = (Route(to="10.9.0.0/16", via="192.0.2.7"),)
+    room = ControlRoom(declared_router("a", routes), declared_router("b"))
+    room.run(5)
+    check = {"route via 192.0.2.7 in public": CheckResult(State.BAD)}
+    room.facts["g1"]["fitness"] = GatewayHealthReport(physnets={"ext": check})
+    room.facts["g2"]["fitness"] = GatewayHealthReport(physnets={"ext": dict.fromkeys(check, CheckResult(State.OK))})
+    room.run(3)
+    room.facts["g1"]["fitness"] = room.facts["g2"]["fitness"]
+    room.inventory = Inventory([PUBLIC, *(declared_router(name, routes) for name in "abc")])
+    room.run(1)
+    assert room.state.assessment.avoided == {"a": {"g1"}, "c": {"g1"}}

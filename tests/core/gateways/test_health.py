@@ -300,3 +300,10 @@ def test_next_hop_that_never_replied_fails_only_if_it_replies_to_another_gateway
     assert states(unanswered, unanswered) is State.UNKNOWN
     assert states(unanswered, CheckResult(State.OK), is_fresh=False) is State.UNKNOWN
     assert states(CheckResult(State.UNKNOWN, "just started"), CheckResult(State.OK)) is State.UNKNOWN
+
+
+def test_rebooted_gateway_recovers_although_a_next_hop_is_dead_for_all():
+    timeline, never = Timeline(), CheckResult(State.UNKNOWN, unanswered_probes=5)
+    assert [timeline.at(now_s, measured("g1", uplink=BAD, hop=BAD), measured("g2")) for now_s in (0, 1)] == [{"g1"}] * 2
+    after_boot = corroborated([measured("g1", hop=never), measured("g2", hop=BAD)])
+    assert [timeline.at(now_s, *after_boot) for now_s in (100, 110)] == [{"g1"}, set()]

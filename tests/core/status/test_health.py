@@ -46,8 +46,10 @@ from tests.core.status.health_support import (
 )
 
 from ovenbird.model.reports.facts import (
+    BgpReport,
     CheckResult,
     DaemonReport,
+    GatewayHealthReport,
     State,
     TaskReport,
 )
@@ -423,3 +425,12 @@ def test_leader_on_a_central_host_that_the_observer_has_missed_is_not_an_electio
     view = nb(F, F, F).databases[0]
     view = replace(view, listed=(*view.members, replace(STRANGER, state=L)))
     assert [each.rule for each in evaluate_health(healthy(databases=(view,))).reasons] == ["database.member_undeclared"]
+
+
+def test_bgp_session_that_keeps_flapping_is_reported():
+    uplink = {"uplink": CheckResult(State.UNKNOWN, "BFD keeps ending the BGP session", 40.0)}
+    flapping = reporting(fitness=GatewayHealthReport(physnets={"ext": uplink}))
+    assert evaluate_health(flapping).reasons == ()
+    sessions = (BgpReport(neighbor="10.98.1.1", state="Established"),)
+    reports = {name: replace(one, facts=replace(one.facts, bgp=sessions)) for name, one in flapping.reports.items()}
+    assert {one.rule for one in evaluate_health(replace(flapping, reports=reports)).reasons} == {"gateway.unknown"}

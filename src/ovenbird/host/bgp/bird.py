@@ -124,6 +124,7 @@ class Bird:
         self._was_up = False
         self._has_answered = False
         self._flaps = Flaps()
+        self._moves_on_loss = cluster.gateways.move_on_loss
         self.sessions: tuple[Session, ...] = ()
         self.finding = CheckResult(State.UNKNOWN, "BIRD has not been queried yet")
 
@@ -190,7 +191,11 @@ class Bird:
         may_be_full = found.state is State.BAD and await _any_answers(ended_by_bfd(before, self.sessions))
         is_up = found.state is State.OK
         self._flaps = self._flaps.after(time.monotonic(), is_up=is_up, has_flapped=may_be_full)
-        if self._flaps.are_excused(time.monotonic()):
+        is_returning = self._flaps.is_returning(time.monotonic())
+        if self._flaps.are_frequent and (is_up or is_returning):
+            state = State.BAD if self._moves_on_loss else State.UNKNOWN
+            return CheckResult(state, "BFD keeps ending the BGP session")
+        if is_returning:
             return CheckResult(State.UNKNOWN, "BFD has ended the BGP session, but the neighbor answers pings")
         self._was_up = self._was_up or found.state is State.OK
         if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:

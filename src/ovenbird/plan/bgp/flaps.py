@@ -11,7 +11,7 @@ from dataclasses import dataclass
 RETURN_S = 5.0
 """The time that each session gets to return."""
 TOTAL_S, WINDOW_S = 15.0, 60.0
-"""The time that all flaps in a window get together. A session that keeps flapping passes too little traffic."""
+"""Flaps are frequent if they add up to this time in a window."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,9 +32,11 @@ class Flaps:
             return Flaps(ended=(*ended, (self.began_s, min(now_s, self.began_s + RETURN_S))))
         return Flaps(ended=ended, began_s=self.began_s)
 
-    def are_excused(self, now_s: float) -> bool:
+    def is_returning(self, now_s: float) -> bool:
         """Return whether the session is down, but does not count as failed yet."""
-        if self.began_s is None:
-            return False
-        earlier_s = sum(end_s - began_s for began_s, end_s in self.ended)
-        return now_s - self.began_s < min(RETURN_S, TOTAL_S - earlier_s)
+        return self.began_s is not None and now_s - self.began_s < RETURN_S
+
+    @property
+    def are_frequent(self) -> bool:
+        """Whether the session is down for much of the time. The link may be faulty, or just very full."""
+        return sum(end_s - began_s for began_s, end_s in self.ended) >= TOTAL_S

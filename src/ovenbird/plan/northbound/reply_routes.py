@@ -87,10 +87,8 @@ def _target_rows(
     if first.pinned:  # ECMP spreads its other connections, and is less stable than this
         yield _pin(declared, router.name, port, address, first)
         return
-    replies = f"{_ip(address)} && tcp.src == {number}"
-    if protocol != "tcp":  # fragments have no port
-        replies = f"{_ip(address)}.src == {address} && ({protocol}.src == {number} || ip.is_frag)"
-    match = f"{_outbound(router)} && {replies}"
+    source = _ip(address) if protocol == "tcp" else f"{_ip(address)}.src == {address}"
+    match = f"{_outbound(router)} && {source} && {protocol}.src == {number}"
     columns = _reroute(_LISTENER_PRIORITY, match, _edge_address(first, address))
     yield _policy(declared, router.name, f"{declared.key} {match}", columns)
     outward = router.spec.external if isinstance(router.spec, Router) else None

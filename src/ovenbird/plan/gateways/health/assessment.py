@@ -30,7 +30,7 @@ from ovenbird.plan.gateways.snapshot import Snapshot, current_facts
 from ovenbird.plan.gateways.values import Fault, Gateways
 
 LOSS_EVERY_S = 0.5
-"""The loss is computed for each port, which takes too long for every decision."""
+"""The loss is computed and judged for each port, which takes too long for every decision."""
 SOON_S, RECHECK_S, SLOW_RECHECK_S = 1.0, 0.05, 0.2
 """How often to decide while a finding is about to count, and while one will count later."""
 INHERIT_S = 15.0
@@ -150,8 +150,11 @@ def assess(
     @cache
     def judged(record: Record, need: Requirements, loss: Evidence) -> Record:
         is_well = need.measured.isdisjoint(failed_checks) and need.next_hops.isdisjoint(probes.by_next_hop)
-        if is_well and record is NOTHING and loss is NO_EVIDENCE:
-            return NOTHING
+        is_quiet = loss is NO_EVIDENCE and not record.names
+        if is_well and is_quiet:
+            return record if now_s - record.latest_s < hold_down.memory_s else NOTHING
+        if is_well and losses.computed_s < now_s and record.names <= {LOSS}:
+            return record
         return judge(record, evidence(need) | loss, now_s, hold_down)
 
     requirements = snapshot.ports.requirements
@@ -181,7 +184,7 @@ def _with_new_ports(before: Assessment, requirements: Mapping[str, Requirements]
     if requirements is before.requirements:
         return before.records
     by_need = {before.requirements[port]: record for port, record in before.records.items()}
-    new = {port: need for port, need in requirements.items() if need != before.requirements.get(port)}
+    new = {port: need for port, need in requirements.items() if port not in before.requirements}
     return {**before.records, **{port: by_need[need] for port, need in new.items() if need in by_need}}
 
 
@@ -203,9 +206,8 @@ def _losses(
 ) -> Losses:
     cuts = path_loss.find_cuts(before.cuts, names, reports, now_s)
     reporting = {name: reports[name] for name in names if name in reports}
-    if not (cuts.confirmed or any(map(path_loss.has_loss, reporting.values()))):
-        return Losses(cuts=cuts)
-    urgent_inputs = (cuts.confirmed, set(reporting), gateways.dead, gateways.drained)
+    has_loss = bool(cuts.confirmed) or any(map(path_loss.has_loss, reporting.values()))
+    urgent_inputs = (has_loss, cuts.confirmed, set(reporting), gateways.dead, gateways.drained)
     if urgent_inputs == before.urgent_inputs and now_s - before.computed_s < LOSS_EVERY_S:
         return replace(before, cuts=cuts)
 
@@ -215,7 +217,7 @@ def _losses(
 
     counts_partial = snapshot.cluster.gateways.move_on_loss
     by_port = {}
-    for port, path in paths(snapshot).items():
+    for port, path in paths(snapshot).items() if has_loss else ():
         losses = tuple(
             (name, path_loss.path_loss(name, path, reporting, cuts.confirmed, counts_partial=counts_partial))
             for name in sorted(path.gateways & reporting.keys())

@@ -12,7 +12,7 @@ A measurement without a result neither blames nor clears a gateway. Times are mo
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
@@ -66,6 +66,11 @@ class Standing:
         """What is wrong with it now."""
         return [wait.finding for wait in self.waits.values() if wait.is_fault]
 
+    @property
+    def confirmed(self) -> list[Finding]:
+        """The current findings that have counted."""
+        return [wait.finding for wait in self.waits.values() if wait.is_confirmed]
+
     def counts_at_s(self, wait: Wait) -> float:
         """Return when a finding counts, if nothing changes."""
         finding = wait.finding
@@ -95,8 +100,26 @@ class Record:
 
     @cached_property
     def reasons(self) -> dict[str, Finding]:
-        """Each avoided gateway, and why."""
-        return {gateway: standing.reason for gateway, standing in self.standings.items() if standing.reason}
+        """Each avoided gateway, and the worst reason."""
+        return {
+            gateway: max((standing.reason, *standing.confirmed), key=lambda finding: finding.fault)
+            for gateway, standing in self.standings.items()
+            if standing.reason
+        }
+
+    @cached_property
+    def names(self) -> frozenset[str]:
+        """The findings whose timers are running."""
+        return frozenset(
+            name
+            for standing in self.standings.values()
+            for name in (*standing.waits, *standing.settled_s, *([standing.reason.name] if standing.reason else []))
+        )
+
+    @cached_property
+    def latest_s(self) -> float:
+        """When a gateway last became avoided."""
+        return max((at_s for standing in self.standings.values() for at_s in standing.failures_s), default=-math.inf)
 
     @cached_property
     def avoided(self) -> frozenset[str]:
@@ -144,18 +167,13 @@ def judge(before: Record, evidence: Evidence, now_s: float, hold_down: HoldDown)
 
     for gateway in sorted(standings, key=lambda gateway: (_first_finding_s(standings[gateway]), gateway)):
         own = standings[gateway]
-        finding, better = _reason_to_leave(own, standings, evidence, now_s)
-        if finding is None:
-            continue
-        if finding.partial_loss and gateway != moves.gateway:  # a relapse is for the hold-down to limit
-            moves = _after_move(moves, gateway, finding.partial_loss, now_s)
-            if moves.are_futile and moves.gateway != gateway:
-                continue
-        failures_s = own.failures_s if finding.needs_trial else hold_down.add_failure(own.failures_s, now_s)
-        standings[gateway] = replace(own, reason=finding, failures_s=failures_s)
-        if all(standings[other].reason for other in better):
-            last_resort = min(better, key=lambda other: _severity(standings[other].faults))
-            standings[last_resort] = _released(standings[last_resort])
+        for finding, better in _reasons_to_leave(own, standings, evidence, now_s):
+            if finding.partial_loss and gateway != moves.gateway:  # a relapse is for the hold-down to limit
+                moves = _after_move(moves, gateway, finding.partial_loss, now_s)
+                if moves.gateway != gateway:
+                    continue
+            standings |= _after_avoiding(gateway, finding, better, standings, now_s, hold_down)
+            break
 
     kept = {gateway: standing for gateway, standing in standings.items() if standing != _CLEAN}
     return Record(standings=kept, loss_moves=moves) if kept or moves.count else NOTHING
@@ -194,11 +212,10 @@ def _after_waits(before: Standing, gateway: str, evidence: Evidence, now_s: floa
         wait = replace(wait, finding=finding, since_s=since_s)
         waits[name] = replace(wait, is_confirmed=wait.is_confirmed or standing.counts_at_s(wait) <= now_s)
 
-    reason = before.reason
+    standing, reason = replace(standing, waits=waits), before.reason
     if reason is not None and reason.name not in waits:
-        confirmed = (wait.finding for wait in waits.values() if wait.is_confirmed)
-        reason = max(confirmed, key=lambda finding: finding.fault, default=reason)
-    return replace(standing, waits=waits, reason=reason)
+        reason = max(standing.confirmed, key=lambda finding: finding.fault, default=reason)
+    return replace(standing, reason=reason)
 
 
 def _settled_s(before: Standing, findings: Mapping[str, Finding], now_s: float) -> dict[str, float]:
@@ -245,12 +262,30 @@ def _is_milder(gateway: str, standing: Standing, than: list[Finding]) -> bool:
     return _severity(finding for finding in standing.faults if finding.name not in compared) < _severity(than)
 
 
-def _reason_to_leave(
+def _after_avoiding(
+    gateway: str,
+    finding: Finding,
+    better: list[str],
+    standings: Mapping[str, Standing],
+    now_s: float,
+    hold_down: HoldDown,
+) -> dict[str, Standing]:
+    """Return the standings that change: this gateway's, and that of the last resort if one is needed."""
+    own = standings[gateway]
+    failures_s = own.failures_s if finding.needs_trial else hold_down.add_failure(own.failures_s, now_s)
+    changed = {gateway: replace(own, reason=finding, failures_s=failures_s)}
+    if all(standings[other].reason for other in better):
+        last_resort = min(better, key=lambda other: _severity(standings[other].faults))
+        changed[last_resort] = _released(standings[last_resort])
+    return changed
+
+
+def _reasons_to_leave(
     own: Standing, standings: Mapping[str, Standing], evidence: Evidence, now_s: float
-) -> tuple[Finding | None, list[str]]:
-    """Return the worst finding for which a gateway must now be avoided, if any, and the gateways that are better."""
+) -> Iterator[tuple[Finding, list[str]]]:
+    """Yield the findings for which a gateway must now be avoided, the worst first, each with the better gateways."""
     if own.reason is not None:
-        return None, []
+        return
     lasting = [
         wait.finding for wait in own.waits.values() if wait.is_confirmed or (wait.is_fault and wait.due_s <= now_s)
     ]
@@ -258,8 +293,7 @@ def _reason_to_leave(
     for finding in sorted(counting, key=lambda finding: (-finding.fault, finding.name)):
         candidates = sorted(finding.better.intersection(standings) - evidence.unable)
         if better := [other for other in candidates if _is_milder(other, standings[other], lasting)]:
-            return finding, better
-    return None, []
+            yield finding, better
 
 
 def _after_move(before: LossMoves, gateway: str, loss: Loss, now_s: float) -> LossMoves:

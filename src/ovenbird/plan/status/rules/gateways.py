@@ -17,6 +17,7 @@ from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
 from ovenbird.plan.gateways import bfd_timers
 from ovenbird.plan.gateways.health.loss import has_loss, own_losses, uplink_loss
 from ovenbird.plan.gateways.health.partition import PairFault, parse_partitions
+from ovenbird.plan.gateways.requirements import UPLINK
 from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
@@ -45,15 +46,20 @@ def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Reason]:
         for physnet, what, evidence in _unanswered(snapshot, report) if name not in bad else ():
             message = f"gateway {name} on physical network {physnet}: {what} is unknown: {evidence}"
             hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
+            if what == UPLINK:
+                hint = (
+                    f"Check the load and the errors of its links. If one is faulty, run `ovenbird gateway drain {name}`"
+                )
             yield unknown("gateway.unknown", name, message, Remedy(hint))
 
 
 def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
-    """Yield one gateway's unknown next hops, each with its physical network and the evidence."""
+    """Yield one gateway's unknown next hops and BGP uplinks, each with its physical network and the evidence."""
     for physnet, findings in report.facts.fitness.physnets.items():
         for what, found in sorted(findings.items()):
             is_overdue = found.state is State.UNKNOWN and report.elapsed_s(found.since_s) >= UNKNOWN_GRACE_S
-            if is_overdue and any(what in router.measured for router in snapshot.all_routers):
+            is_bgp = what == UPLINK and bool(report.facts.bgp)
+            if is_overdue and (is_bgp or any(what in router.measured for router in snapshot.all_routers)):
                 yield physnet, what, found.evidence
 
 
