@@ -30,7 +30,7 @@ from tests.kernel.ipsec.site import (
     set_cluster,
     switch,
 )
-from tests.lab.cluster.site import Capture, ping, quiet
+from tests.lab.cluster.site import Capture, ping, ping_output, quiet
 from tests.lab.gateways.replication_support import await_replicas, lost
 from tests.lab.hosts.join_support import enter, ovenbird, token
 from tests.lab.labs import Topology
@@ -238,7 +238,8 @@ def test_turning_it_on_and_off_interrupts_nothing_and_leaves_nothing(plain: Site
     with uninterrupted(plain):
         assert run_command(central, "ipsec", "enable") == "the tunnels are encrypted\n"
     with plaintext(plain) as capture, Underlay(plain.lab) as underlay, Pings(plain):
-        assert ping(plain.lab.node("n1").workload("vm1"), UPSTREAM, size=geneve_mtu(UNDERLAY_MTU))
+        status, output = ping_output(plain.lab.node("n1").workload("vm1"), UPSTREAM, size=geneve_mtu(UNDERLAY_MTU))
+        assert status == 0, output
         assert "encrypted with IPsec" in run_command(central, "status")
     assert (capture.lines, underlay.markers) == ([], 0)
     with pytest.raises(Refused, match="cannot change 'ipsec'"):

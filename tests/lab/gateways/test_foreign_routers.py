@@ -275,7 +275,8 @@ def test_survivor_of_two_gateways_takes_over_and_the_other_returns_as_standby(la
     fault.heal()
     start_agent(lab.node("g1"))
     await_healthy(lab)
-    assert sorted(name for name, _, _ in rows(lab)) == sorted(2 * [*CHASSIS.values()])
+    # The group that has kept BFD between the two running is deleted a moment later.
+    eventually_sync(lambda: sorted(name for name, _, _ in rows(lab)) == sorted(2 * [*CHASSIS.values()]), within_s=5)
     await_active(lab, "g2", within_s=1)
 
 

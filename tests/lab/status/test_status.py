@@ -92,6 +92,8 @@ def test_full_disk_is_named_as_the_cause_of_the_lost_quorum(lab):
         return status["matters"][0]
 
     fault = DiskFull(lab=lab, node="c1")
+    if obstacle := fault.available():
+        pytest.skip(obstacle)
     fault.inject()
     found = eventually_sync(first_diagnosis, within_s=20, every_s=0.5)
     assert re.fullmatch(r"the agent on c1 is not running .* is full or not writable, so .* no quorum", found["title"])

@@ -52,6 +52,8 @@ def daemon_settings(control_socket: str, log_file: str | None, acquire_s: int = 
 
     charon deletes the keys of a peer that stops answering, so it retransmits for as long as they are valid. It would
     also set the host's `net.core.xfrm_acq_expires` to that time, so it is given the current value, `acquire_s`.
+
+    Our port is the one for NAT traversal, because strongSwan 6.0 sends from that one to any port but 500.
     """
     levels = "default = 0\n ike = 1\n cfg = 1\n ike_name = yes"  # knl would log an error for each listed session
     logging = f"journal {{\n {levels}\n }}"
@@ -61,8 +63,8 @@ def daemon_settings(control_socket: str, log_file: str | None, acquire_s: int = 
     return f"""{SETTINGS_VERSION}
 charon-systemd {{
  load = {" ".join(PLUGINS)} kdf constraints
- port = {IKE_PORT}
- port_nat_t = 0
+ port = 0
+ port_nat_t = {IKE_PORT}
  install_routes = no
  routing_table = 0
  process_route = no
