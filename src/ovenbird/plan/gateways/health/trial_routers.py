@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
@@ -42,23 +43,29 @@ class TrialRouters:
         """Return the ports that would return to a gateway, each with its delay in seconds."""
         if gateway in self.gateways.drained:
             return {}
-        ports, delays_s = self.snapshot.ports, {}
-        hosts = gateway_hosts(self.snapshot.cluster, self.snapshot.reports)
-        for port in self._movable():
-            if (declared := ports.declared.get(port)) is None:
-                request = self.snapshot.requests.get(port)
-                preferred = request.gateway if request else ports.foreign[port].gateways.owner_order[0]
-                delay_s = DEFAULT_DELAY_S
-            else:
-                preferred = "" if declared.failback is Failback.MANUAL else self.preferred.get(port, "")
-                delay_s = declared.delay_s if declared.failback is Failback.DELAYED else 0.0
-            is_on_last_resort = self.active(port) in self.gateways.drained
-            if preferred != gateway and is_on_last_resort and gateway in eligible_gateways(ports, port, hosts):
-                preferred, delay_s = gateway, 0.0  # all routers would leave their last resort at once
-            if preferred == gateway and self.active(port) != gateway:
-                is_possible = gateway in self.gateways.healthy_since_s and gateway not in self._with_other_faults(port)
-                delays_s[port] = delay_s if is_possible and port not in self.gateways.stalled else float("inf")
-        return delays_s
+        elsewhere = [port for port in self._movable() if self.active(port) != gateway]
+        failbacks = {port: self._failback(port) for port in elsewhere}
+        delays_s = {port: delay_s for port, (preferred, delay_s) in failbacks.items() if preferred == gateway}
+        if not delays_s:  # without a trial, all routers would leave their last resort at once
+            hosts = gateway_hosts(self.snapshot.cluster, self.snapshot.reports)
+            on_drained = (port for port in elsewhere if self.active(port) in self.gateways.drained)
+            delays_s = {
+                port: 0.0 for port in on_drained if gateway in eligible_gateways(self.snapshot.ports, port, hosts)
+            }
+        return {port: delay_s if self._may_move(port, gateway) else math.inf for port, delay_s in delays_s.items()}
+
+    def _failback(self, port: str) -> tuple[str, float]:
+        """Return the gateway that a port fails back to, or "", and its delay."""
+        ports = self.snapshot.ports
+        if (declared := ports.declared.get(port)) is None:
+            request = self.snapshot.requests.get(port)
+            return request.gateway if request else ports.foreign[port].gateways.owner_order[0], DEFAULT_DELAY_S
+        preferred = "" if declared.failback is Failback.MANUAL else self.preferred.get(port, "")
+        return preferred, declared.delay_s if declared.failback is Failback.DELAYED else 0.0
+
+    def _may_move(self, port: str, gateway: str) -> bool:
+        is_ready = gateway in self.gateways.healthy_since_s and gateway not in self._with_other_faults(port)
+        return is_ready and port not in self.gateways.stalled
 
     def _with_other_faults(self, port: str) -> set[str]:
         """Return the gateways with a fault that needs no trial."""
