@@ -123,7 +123,7 @@ class Agent:
 
     def _probe_ip_paths(self):
         site, prober = self.site, self.ip_prober
-        served = [router for router, address in site.addresses.items() if address in self.decision.answering]
+        served = [router for router, address in site.addresses.items() if address in self.decision.probe_sources]
         self.sources = ip.latest_sources(self.sources, served)
         arrives = site.faults.ip_in.get(self.name, 0) < 1 and site.faults.ip_out.get(self.name, 0) < 1
         has_clients = not site.faults.is_idle and set(served).difference(site.faults.blocked_routers)

@@ -575,7 +575,7 @@ class Site:
             content = [chassis.bfd, self.has_sb(host)]
             if agent is not None:
                 content += [agent.checks, agent.loss, agent.state.seen.startup is None, agent.decision.failed_peer]
-                content += [agent.ip_prober.results]
+                content += [agent.ip_prober.results, agent.decision.is_isolated]
             sent, sent_s = self._sent.get(host, (None, 0))
             if content != sent or self.now_s - sent_s >= HEARTBEAT_S:
                 self._sent[host] = content, self.now_s
@@ -605,6 +605,7 @@ class Site:
             facts = replace(
                 facts, fitness=agent.report, held=agent.state.seen.startup is not None, southbound=southbound
             )
+            facts = replace(facts, is_isolated=agent.decision.is_isolated)
         return facts
 
     def _store(self, host, facts):

@@ -238,3 +238,13 @@ def test_routers_leave_five_percent_loss_within_45_s_and_do_not_return_while_it_
     assert set(site.claims.values()) == {"g2"}
     site.run(120)
     assert set(targets(site)) == {"g2"}
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_routers_leave_their_last_resort_only_when_the_isolated_gateway_forwards_again(seed):
+    site = Site(seed, routers=BOTH_KINDS)
+    site.drain("g2")
+    cuts = tuple(pair for pair in permutations(site.chassis, 2) if "g1" in pair)
+    site.run(10, Faults(cuts=cuts))
+    assert impaired_s(site.run(10, Faults())) == 0
+    assert site.answering("r") == {"g1"}

@@ -155,7 +155,7 @@ def test_report_of_the_first_version_round_trips() -> None:
         written.pop("leaving") is written.pop("reads_tunnel_address") is False
     )  # fields that the first version ignores
     assert written.pop("reads_router_failover") is written.pop("reads_ipsec") is False
-    assert written.pop("reads_move_on_loss") is written.pop("is_offloaded") is False
+    assert written.pop("reads_move_on_loss") is written.pop("is_offloaded") is written.pop("is_isolated") is False
     assert [session.pop("flaps") for session in written["bfd"]] == [0, 0]
     assert (written.pop("ignores_cluster_file"), written["southbound"].pop("failed_peer")) == (False, "")
     assert written == {section: facts for section, facts in FACTS.items() if section != "databases"}

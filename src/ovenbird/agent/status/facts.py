@@ -93,6 +93,7 @@ async def gather_facts(
         yielded = decision.reason if decision.tunnels is Tunnels.RECEIVE_ONLY else None
         has_offload = is_offloaded(chassis.replica, chassis.vswitchd_spec.pidfile)
         facts = replace(facts, chassis=chassis.name, yielded=yielded, is_offloaded=has_offload)
+        facts = replace(facts, is_isolated=decision.is_isolated)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: _explained(spec, answer) for spec, (answer, _) in zip(specs, answers, strict=True)}

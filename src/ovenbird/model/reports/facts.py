@@ -395,6 +395,8 @@ class HostFacts:
     reads_move_on_loss: bool = False
     """False from older agents, which reject a configuration with that field."""
     reads_ipsec: bool = False
+    is_isolated: bool = False
+    """Whether a gateway has lost all its tunnels, or still holds back its traffic after that."""
     is_offloaded: bool = False
     """Whether Open vSwitch has `other_config:hw-offload`, or has not restarted since its removal."""
     ipsec: IpsecReport | None = None

@@ -117,7 +117,10 @@ class IpProbes:
             self._prober.interrupt()
 
     def _follow_routers(self) -> None:
-        paths, answering = self._health.ip_targets.get(self._physnet, {}), self._chassis.forwarding.decision.answering
+        paths, answering = (
+            self._health.ip_targets.get(self._physnet, {}),
+            self._chassis.forwarding.decision.probe_sources,
+        )
         if paths == self._paths and answering is self._answering:
             return
         self._paths, self._answering = paths, answering

@@ -133,6 +133,11 @@ class Decision:
         """Whether the host may send probes as its routers, and their results show the state of the uplinks."""
         return not (self.reason or self.is_isolated)
 
+    @property
+    def probe_sources(self) -> Addresses:
+        """The addresses from which it probes. A yielding gateway briefly claims others while its sessions go down."""
+        return frozenset() if self.tunnels is Tunnels.RECEIVE_ONLY else self.answering
+
 
 def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision]:
     """Return the next state and the decision. It may be called at any rate."""

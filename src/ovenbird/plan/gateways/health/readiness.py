@@ -41,6 +41,7 @@ class GatewayFacts:
     """Whether its ovs-vswitchd and ovn-controller are running."""
     held: bool | None = False
     """Whether the startup gate holds its ovs-vswitchd. Older agents do not report this, which counts as not held."""
+    is_isolated: bool = False
     connected: bool | None = None
     """Whether its ovn-controller is connected to SB."""
     dead: bool = False
@@ -76,6 +77,7 @@ def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Rea
             (_negated(facts.held), "its tunnels are blocked until it has its flows and sees the other gateways"),
             (facts.connected, "ovn-controller is not connected to SB"),
             (_sees_a_peer(facts.bfd), "no BFD session is up"),
+            (not facts.is_isolated, "it was isolated, and still holds back its traffic"),
         ]
     else:
         evidence.append((None, NO_HEARTBEAT))
@@ -197,6 +199,7 @@ def _evidence(snapshot: Snapshot, name: str, *, is_dead: bool) -> GatewayFacts:
         heartbeat_age_s=report.heartbeat_age_s if report is not None else None,
         daemons_run=daemons_run,
         held=facts.held,
+        is_isolated=facts.is_isolated,
         connected=facts.is_connected,
         dead=is_dead,
         bfd=tuple(facts.bfd_up.values()),
