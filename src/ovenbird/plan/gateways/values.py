@@ -64,7 +64,7 @@ class Gateways:
     drained: frozenset[str] = frozenset()
     """Gateways that an operator has drained."""
     avoided: frozenset[str] = frozenset()
-    """Gateways that failed health checks. Each router adds its own."""
+    """The gateways that are used only as a last resort. Each router adds its own."""
     healthy_since_s: Mapping[str, float] = field(default_factory=dict)
     """Gateways that are known to be healthy, and since when."""
     weights: Mapping[str, int] = field(default_factory=dict)
@@ -121,7 +121,7 @@ class RouterState:
     """All gateways that are eligible for it."""
     preferred: str
     avoided: frozenset[str] = frozenset()
-    """Gateways that fail more of its health requirements than others do (`ovenbird.plan.gateways.health.checks`)."""
+    """The gateways that it uses only as a last resort (`plan.gateways.health.avoidance`)."""
     faults: Mapping[str, Fault] = field(default_factory=dict)
     """What is wrong with each gateway now. One in hold-down has no fault, and a fault of all makes none avoided."""
     partitioned: frozenset[str] = frozenset()

@@ -1,7 +1,7 @@
 """Detects address conflicts by probing the addresses of the routers that are active on this gateway.
 
 Probes are sent directly on the uplink with its own MAC address, so no switch or ARP cache learns a router's address
-from them. `plan.gateway_host.address_conflicts` decides what to send and interprets the replies.
+from them. `plan.gateway_host.announcing.address_conflicts` decides what to send and interprets the replies.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A next hop that a host probes, and what its probes have shown so far (`probing`). Pure; times are monotonic."""
+"""A next hop that a host probes, and what its probes have shown so far (`arp`). Pure; times are monotonic."""
 
 from __future__ import annotations
 

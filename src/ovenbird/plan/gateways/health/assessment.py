@@ -39,7 +39,7 @@ INHERIT_S = 15.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Losses:
-    """The last result of the source `path_loss`."""
+    """The last result of the source `loss`."""
 
     cuts: Cuts = field(default_factory=Cuts)
     by_port: Mapping[str, Evidence] = field(default_factory=dict)

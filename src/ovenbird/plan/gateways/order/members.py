@@ -1,4 +1,4 @@
-"""Decides which gateways are in each gateway port's list, and presents the port to `failback.decide`. Pure.
+"""Decides which gateways are in each gateway port's list, and presents the port to `priorities.decide`. Pure.
 
 Ovenbird chooses the gateways of a declared router, and the owner those of a foreign one. In both cases, a gateway that
 is partitioned from another member is taken out.
