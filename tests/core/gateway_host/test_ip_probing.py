@@ -188,3 +188,7 @@ def test_reply_to_a_router_that_has_left_does_not_make_it_the_source_again():
     prober.set_subjects({V4: Subject(targets=("a",), sources=("r2",), can_probe=True)})
     prober.judge(replies, [], 0.5)
     assert [probe.source for probe in prober.due(0.5)] == ["r2"]
+
+
+def test_gateway_that_has_yielded_keeps_its_sources_but_takes_no_new_one():
+    assert latest_sources(["pinned", "gone"], ["claimed", "pinned"], has_yielded=True) == ("pinned",)

@@ -123,8 +123,8 @@ class Agent:
 
     def _probe_ip_paths(self):
         site, prober = self.site, self.ip_prober
-        served = [router for router, address in site.addresses.items() if address in self.decision.probe_sources]
-        self.sources = ip.latest_sources(self.sources, served)
+        served = [router for router, address in site.addresses.items() if address in self.decision.answering]
+        self.sources = ip.latest_sources(self.sources, served, has_yielded=self.decision.has_yielded)
         arrives = site.faults.ip_in.get(self.name, 0) < 1 and site.faults.ip_out.get(self.name, 0) < 1
         has_clients = not site.faults.is_idle and set(served).difference(site.faults.blocked_routers)
         self.reached_s = site.now_s if arrives else self.reached_s

@@ -7,7 +7,6 @@ from tests.core.gateways.control_room import NEXT_HOP
 from tests.core.gateways.histories import impaired_s, seeded
 from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
 
-from ovenbird.plan.gateway_host.forwarding.decision import Decision, Tunnels
 from ovenbird.plan.gateway_host.probes.ip import IpProber
 from ovenbird.plan.gateways.values import Cause
 
@@ -241,10 +240,3 @@ def test_pause_in_the_traffic_costs_no_packet_without_the_central_hosts(seed):
     site, silent = started(seed, ONE_ROUTER), Faults(no_centrals=True, icmp_per_s=0)
     site.run(5, Faults(no_centrals=True))
     assert impaired_s(site.run(3, silent) + site.run(12, replace(silent, is_idle=True))) == 0
-
-
-def test_router_that_a_yielding_gateway_claims_for_a_moment_is_no_source_of_probes():
-    """A new source would start a new measurement, which ends the yield."""
-    claimed = Decision(answering=frozenset(Site(0).addresses.values()))
-    assert claimed.probe_sources == claimed.answering
-    assert not replace(claimed, tunnels=Tunnels.RECEIVE_ONLY).probe_sources

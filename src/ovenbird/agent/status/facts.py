@@ -35,7 +35,6 @@ from ovenbird.model.reports.facts import (
 from ovenbird.model.reports.heartbeat import WATCHED
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
 from ovenbird.plan.repairs.activity import HUNG_TEXT, Activity
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
@@ -90,7 +89,7 @@ async def gather_facts(
             answered.add(chassis.controller_spec.name)
         facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
         decision = chassis.forwarding.decision
-        yielded = decision.reason if decision.tunnels is Tunnels.RECEIVE_ONLY else None
+        yielded = decision.reason if decision.has_yielded else None
         has_offload = is_offloaded(chassis.replica, chassis.vswitchd_spec.pidfile)
         facts = replace(facts, chassis=chassis.name, yielded=yielded, is_offloaded=has_offload)
         facts = replace(facts, is_isolated=decision.is_isolated)

@@ -65,6 +65,7 @@ class IpProbes:
         self._prober = IpProber(physnet)
         self._paths: Mapping[str, IpTargets] = {}
         self._answering: Collection[Announcement] = ()
+        self._has_yielded = False
         self._served: dict[str, Mapping[str, Announcement]] = {}
         """Path -> the routers' own addresses, the latest arrival first."""
         self._traffic: dict[str, ip_probe.TrafficSocket] = {}
@@ -117,18 +118,16 @@ class IpProbes:
             self._prober.interrupt()
 
     def _follow_routers(self) -> None:
-        paths, answering = (
-            self._health.ip_targets.get(self._physnet, {}),
-            self._chassis.forwarding.decision.probe_sources,
-        )
-        if paths == self._paths and answering is self._answering:
+        paths, decision = self._health.ip_targets.get(self._physnet, {}), self._chassis.forwarding.decision
+        answering, has_yielded = decision.answering, decision.has_yielded
+        if paths == self._paths and answering is self._answering and has_yielded == self._has_yielded:
             return
-        self._paths, self._answering = paths, answering
+        self._paths, self._answering, self._has_yielded = paths, answering, has_yielded
         served = {address: owner for address, owner in self._announcer.known.items() if address in answering}
         before, self._served = self._served, {}
         for name, sources in sources_of(served, paths).items():
             by_address = {source.address: source for source in sources}
-            in_order = latest_sources(list(before.get(name, ())), list(by_address))
+            in_order = latest_sources(list(before.get(name, ())), list(by_address), has_yielded=has_yielded)
             self._served[name] = {address: by_address[address] for address in in_order}
 
     def _subject(self, name: str) -> Subject:

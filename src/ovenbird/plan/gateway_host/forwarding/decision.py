@@ -134,9 +134,9 @@ class Decision:
         return not (self.reason or self.is_isolated)
 
     @property
-    def probe_sources(self) -> Addresses:
-        """The addresses from which it probes. A yielding gateway briefly claims others while its sessions go down."""
-        return frozenset() if self.tunnels is Tunnels.RECEIVE_ONLY else self.answering
+    def has_yielded(self) -> bool:
+        """Whether it keeps its BFD sessions down on purpose."""
+        return self.tunnels is Tunnels.RECEIVE_ONLY
 
 
 def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision]:

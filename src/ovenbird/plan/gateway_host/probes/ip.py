@@ -265,10 +265,15 @@ class IpProber:
         return self._number
 
 
-def latest_sources(before: Sequence[str], served: Sequence[str]) -> tuple[str, ...]:
-    """Return the served addresses with the new ones first. `before` is the previous result."""
+def latest_sources(before: Sequence[str], served: Sequence[str], *, has_yielded: bool = False) -> tuple[str, ...]:
+    """Return the served addresses with the new ones first. `before` is the previous result.
+
+    A gateway that has yielded briefly claims other routers while its sessions go down. They would start a new
+    measurement, which ends the yield.
+    """
     known, remaining = set(before), set(served)
-    return (*(address for address in served if address not in known), *(one for one in before if one in remaining))
+    new = () if has_yielded else (address for address in served if address not in known)
+    return (*new, *(one for one in before if one in remaining))
 
 
 def _networks(paths: Collection[str]) -> set[str]:
