@@ -4,9 +4,10 @@ Each chassis applies a gateway change at its own pace. If the old gateway finish
 still arrives. If a sender (a host with workloads behind the router) finishes first, it sends to a gateway that is not
 ready. The move therefore has these steps:
 
-1. Pause ovn-controller on the old gateways and on the senders (`host.gateways.forwarding.planned_move`), then change
-NB. 2. When the new gateways confirm that they forward, resume the senders. 3. When the senders confirm the change, have
-the old gateways stop announcing the moved addresses. 4. When traffic to the old gateways has drained, resume them.
+1. Pause ovn-controller on the old gateways and on the senders, then change NB.
+2. When the new gateways confirm that they forward, resume the senders.
+3. When the senders confirm the change, have the old gateways stop announcing the moved addresses.
+4. When traffic to the old gateways has drained, resume them.
 
 A host that cannot pause never blocks a move. Agents also resume automatically after a timeout.
 """
