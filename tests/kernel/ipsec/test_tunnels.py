@@ -231,6 +231,11 @@ def test_change_of_the_underlay_mtu_is_no_drift(running: Site) -> None:
     for mtu in (UNDERLAY_MTU - 8, UNDERLAY_MTU):
         make_room(lowered, mtu)
     assert "drift" not in run_command(running.lab.node("c1"), "events")
+    # The second change may interrupt the agent while it applies the first to a namespace.
+    workload = running.lab.node("n1").workload("vm1")
+    wait_until(
+        "vm1 has its MTU again", lambda: f"mtu {geneve_mtu(UNDERLAY_MTU)}" in workload.run(["ip", "link"]).stdout
+    )
 
 
 def test_turning_it_on_and_off_interrupts_nothing_and_leaves_nothing(plain: Site) -> None:

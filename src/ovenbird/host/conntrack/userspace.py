@@ -16,6 +16,8 @@ FEW_ZONES, SMALL_TABLE = 8, 5_000
 """A larger table is dumped by zone, unless there are more zones: each dump walks the whole table."""
 RENEWAL_S = 10.0
 """A UDP entry expires after 30 s."""
+MAX_SHIFT = 32
+"""Each source port that the datapath has skipped costs two messages."""
 _PART_CHARS = 1 << 15
 _TOO_LARGE = f"the conntrack table has more than {MAX_ENTRIES:,} entries"
 
@@ -73,7 +75,8 @@ class UserspaceConntrack:
         """Whether `create` can reproduce a TCP or UDP entry. One `ct` action translates only one side."""
         before, after = entry.original, entry.reply
         keeps_source = (before.source, before.source_port) == (after.destination, after.destination_port)
-        return keeps_source or (before.destination, before.destination_port) == (after.source, after.source_port)
+        keeps_destination = (before.destination, before.destination_port) == (after.source, after.source_port)
+        return keeps_source or keeps_destination or 0 < entry.source_port_shift <= MAX_SHIFT
 
     async def create(self, entries: Sequence[Entry], *, udp_timeout_s: int, evicts: bool) -> dict[int, str]:
         """Create established entries by passing empty packets through conntrack, and return the errors by index."""

@@ -16,6 +16,8 @@ _VENDOR_ACTION, _COMMIT, _NO_TABLE = 0xFFFF, 1, 0xFF
 _CT_MARK, _CT_LABEL = 0x0001D604, 0x0001D810
 _TCP_ACK = 0x10
 _MAC = "02:00:00:00:00:01"
+_NOBODY, _NOBODY6 = "240.0.0.1", "100::1"
+"""Reserved addresses (RFC 1112, RFC 6666)."""
 
 
 def flush_zone(zone: int) -> Message:
@@ -58,7 +60,28 @@ def establish(entry: Entry) -> list[Message]:
     """Return the messages that create an entry, and give it the state and the timeout of an established connection."""
     first, reply = commit(entry), _tracked(entry, entry.reply, 0, _nat(entry.reply, entry.reply))
     # The userspace datapath counts each side as established once the other has acknowledged it.
-    return [first, reply, first] if entry.protocol == TCP else [first, reply]
+    messages = [first, reply, first] if entry.protocol == TCP else [first, reply]
+    blockers = _blockers(entry)
+    return [*map(commit, blockers), *messages, *map(flush, blockers)]
+
+
+def _blockers(entry: Entry) -> list[Entry]:
+    """Return the entries that make the datapath choose this one's source port.
+
+    One `ct` action translates only the destination. The datapath then takes the next source port that is free. A
+    blocker has an original tuple of its own, so it never touches a real entry.
+    """
+    reply, nobody = entry.reply, _NOBODY6 if ":" in entry.reply.source else _NOBODY
+    first_port = entry.original.source_port
+    return [
+        Entry(
+            zone=entry.zone,
+            protocol=entry.protocol,
+            original=Ends(nobody, reply.source, port, reply.source_port),
+            reply=Ends(reply.source, reply.destination, reply.source_port, port),
+        )
+        for port in range(first_port, first_port + entry.source_port_shift)
+    ]
 
 
 def _tracked(entry: Entry, ends: Ends, flags: int, actions: bytes) -> Message:
@@ -77,7 +100,7 @@ def _nat(before: Ends, after: Ends) -> bytes:
     """Return the action that translates the side that differs. If none does, it applies an existing translation."""
     flags, present, bounds = 0, 0, b""
     if before != after:
-        is_source = (before.source, before.source_port) != (after.source, after.source_port)
+        is_source = (before.destination, before.destination_port) == (after.destination, after.destination_port)
         address, port = (after.source, after.source_port) if is_source else (after.destination, after.destination_port)
         flags = _NAT_SOURCE if is_source else _NAT_DESTINATION
         present = _RANGE_PORT | (_RANGE_IPV6 if ":" in address else _RANGE_IPV4)

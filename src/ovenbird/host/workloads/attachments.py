@@ -14,6 +14,7 @@ import re
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -234,6 +235,8 @@ class Attachments:
         instead_of = next(iter(inside.addresses), "")
         if had is not None and had.address in inside.addresses:
             instead_of = had.address
+        if had is not None and had != wanted:  # if this is interrupted, a return to the old settings is a change too
+            self._record.set_up(port, replace(had, mtu=0))
         if had is not None or inside.mac != wanted.mac:  # the agent may have exited between creating and configuring it
             await namespace.change_link(workload, inside, had or wanted, self._script)
         await namespace.configure_address(workload, self._script, instead_of=instead_of)

@@ -67,6 +67,13 @@ class Entry:
     labels: int = field(default=0, compare=False)
     phase: Phase = field(default=Phase.ESTABLISHED, compare=False)
 
+    @property
+    def source_port_shift(self) -> int:
+        """By how much the source port was changed along with the destination, to avoid a collision."""
+        before, after = self.original, self.reply
+        is_dnat = (before.destination, before.destination_port) != (after.source, after.source_port)
+        return after.destination_port - before.source_port if is_dnat and before.source == after.destination else 0
+
 
 def parse_entries(dump: str, zones: Collection[int]) -> Iterator[Entry]:
     """Yield the entries of some zones. Zone 0, which the host's own firewall uses, is never included."""
