@@ -28,6 +28,7 @@ class PortSettings:
     gateway: str
     """"" if the network has no router."""
     mtu: int
+    """0 while the agent is changing the interface."""
     prefix6: str
     """The prefix for the workload's SLAAC address, or ""."""
 
@@ -53,7 +54,7 @@ def describe_differences(has: PortSettings, wanted: PortSettings) -> str:
         ("the MAC address", has.mac, wanted.mac),
         ("the address", has.address, wanted.address),
         ("the gateway", has.gateway or "none", wanted.gateway or "none"),
-        ("the MTU", has.mtu, wanted.mtu),
+        ("the MTU", has.mtu or "unknown", wanted.mtu),
         ("the IPv6 prefix", has.prefix6 or "none", wanted.prefix6 or "none"),
     ]
     return ", ".join(f"{what} {new} (currently {old})" for what, old, new in pairs if old != new)
