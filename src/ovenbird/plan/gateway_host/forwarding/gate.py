@@ -20,7 +20,7 @@ from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 MAX_WAIT_S = 10.0
 """The maximum wait for flows if no other gateway can serve in the meantime."""
 GATEWAYS_FIRST_S = HANDSHAKE_S - 0.5
-"""How long to wait for BFD with the other gateways. It ends before the controller takes a session for failed."""
+"""How long to wait for BFD with the other gateways. A handshake usually needs less than its maximum."""
 
 Sessions = Mapping[str, bool | None]
 """Peer -> whether the BFD session with it is up."""
