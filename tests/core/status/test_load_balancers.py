@@ -53,3 +53,11 @@ def test_stopped_guests_are_warnings_and_long_lists_are_truncated():
     assert len(target_warnings(stopped)) == 3
     assert target_warnings(balanced(vm1=True)) == []
     assert len(target_warnings(balanced(**{f"idle{n}": False for n in range(100)}))) == MAX_WARNINGS + 1
+
+
+def test_address_that_a_vlan_cannot_resolve_is_reported_although_its_targets_are_up():
+    healthy = balanced(vm1=True)
+    (view,) = healthy.load_balancers
+    (reason,) = evaluate_health(replace(healthy, load_balancers=(replace(view, unserved_network="rack"),))).reasons
+    assert reason.rule == "load_balancer.in_vlan"
+    assert "Network/rack cannot reach LoadBalancer/web" in reason.message
