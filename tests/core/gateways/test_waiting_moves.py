@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
+from ovenbird.model.reports.facts import BfdReport, HostFacts
+from ovenbird.plan.gateways.health.sessions import RETURN_S
 from ovenbird.plan.gateways.order.orders import Orders
 from ovenbird.plan.gateways.order.rebalance import Move
-from ovenbird.plan.gateways.order.waiting_moves import BATCH_SIZE, begin_batch, waiting_routers
+from ovenbird.plan.gateways.order.waiting_moves import BATCH_SIZE, awaits_sessions, begin_batch, waiting_routers
 from ovenbird.plan.objects.rows import Placement
 
 
@@ -59,3 +63,19 @@ def test_no_gateway_both_takes_and_loses_a_port_in_one_batch():
     placement = Placement(routers={move.router: ((move.after, 100),) for move in moves})
     orders = Orders(placement=placement, waiting={move.router: move for move in moves})
     assert batches(orders) == [["a", "d"], ["b"], ["c"]]
+
+
+@pytest.mark.parametrize(
+    ("peer", "state", "senders", "healthy_s", "waits"),
+    [
+        ("g2", "init", {"n1"}, 0.2, True),
+        ("g2", "down", {"n1", "silent"}, 0.2, True),
+        ("g2", "up", {"n1", "silent"}, 0.2, False),
+        ("g2", "down", {"n1"}, RETURN_S, False),
+        ("g2", "down", set(), 0.2, False),
+        ("g1", "down", {"n1"}, 0.2, False),
+    ],
+)
+def test_move_to_a_gateway_that_has_just_returned_waits_for_its_senders(peer, state, senders, healthy_s, waits):
+    reports = {"n1": HostFacts(bfd=(BfdReport(chassis=peer, state=state),))}
+    assert awaits_sessions(Move("r1", "g1", "g2"), senders, reports, healthy_s) is waits

@@ -112,6 +112,18 @@ class GatewayPlacement:
         is_recent = port in self.orders.waiting or time.monotonic() - at_s < PENDING_S
         return promotion.cause if is_recent else None
 
+    def ports_awaiting_sessions(self) -> frozenset[str]:
+        """Return the ports whose planned move waits for BFD between the senders and the new gateway."""
+        if not self.orders.waiting:
+            return frozenset()
+        now_s, reports, since_s = time.monotonic(), self._view.reports(), self._view.latest_readiness.healthy_since_s
+        return frozenset(
+            port
+            for port, move in self.orders.waiting.items()
+            if move.after in since_s
+            if waiting_moves.awaits_sessions(move, self._view.senders({port}), reports, now_s - since_s[move.after])
+        )
+
     def begin_moves(self, held: Collection[str]) -> tuple[Move, ...]:
         """Remove and return the next batch of planned moves, except those of the ports in `held`."""
         orders, moves = waiting_moves.begin_batch(self.orders, held)

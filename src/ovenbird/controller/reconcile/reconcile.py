@@ -216,6 +216,7 @@ class Reconciler:
         """Process the worklist. Planned moves are done a few at a time, and the other routers wait for their turn."""
         scheduler = self._scheduler
         held = await self._connection_copy.held_ports(scheduler.orders.waiting.values())
+        held |= scheduler.ports_awaiting_sessions()
         moves = scheduler.begin_moves(held)
         later = scheduler.waiting_routers()
         taken = self._work.take(self._store.inventory)

@@ -5,11 +5,13 @@ Each host computes a move at its own pace, and the more ports move at once, the 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
+from ovenbird.model.reports.facts import HostFacts
 from ovenbird.plan.gateways.foreign import states
 from ovenbird.plan.gateways.foreign.lists import Edit
+from ovenbird.plan.gateways.health.sessions import RETURN_S
 from ovenbird.plan.gateways.order.orders import Orders
 from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.objects.gateway_ports import router_of
@@ -51,6 +53,16 @@ def begin_batch(orders: Orders, held: Collection[str] = ()) -> tuple[Orders, tup
 def _is_opposed(move: Move, batch: Collection[Move]) -> bool:
     """Whether a gateway would both take and lose a port. It could not be paused, so it would drop packets."""
     return any(move.before == other.after or move.after == other.before for other in batch)
+
+
+def awaits_sessions(move: Move, senders: Collection[str], reports: Mapping[str, HostFacts], healthy_s: float) -> bool:
+    """Whether a sender cannot follow yet, because its BFD session with a gateway that has just returned is down.
+
+    A gateway is healthy with its first session. `healthy_s` is for how long the new gateway has been healthy.
+    """
+    return healthy_s < RETURN_S and any(
+        reports[host].bfd_up.get(move.after) is False for host in senders if host in reports
+    )
 
 
 def waiting_routers(orders: Orders) -> frozenset[str]:
