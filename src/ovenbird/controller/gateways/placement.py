@@ -24,6 +24,7 @@ from ovenbird.plan.gateways.decision import Event, HealthChanged, PairChanged, R
 from ovenbird.plan.gateways.foreign.lists import PRIORITY_KEY, Edit
 from ovenbird.plan.gateways.foreign.states import FOREIGN_KIND
 from ovenbird.plan.gateways.health.assessment import Assessment
+from ovenbird.plan.gateways.health.sessions import RETURN_S
 from ovenbird.plan.gateways.order import waiting_moves
 from ovenbird.plan.gateways.order.orders import Orders, Promotion
 from ovenbird.plan.gateways.order.priorities import PENDING_S
@@ -120,7 +121,8 @@ class GatewayPlacement:
         return frozenset(
             port
             for port, move in self.orders.waiting.items()
-            if move.after in since_s
+            # Looking up the senders reads every HA chassis group, so it is done only after a return.
+            if move.after in since_s and now_s - since_s[move.after] < RETURN_S
             if waiting_moves.awaits_sessions(move, self._view.senders({port}), reports, now_s - since_s[move.after])
         )
 
