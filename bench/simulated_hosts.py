@@ -306,7 +306,8 @@ class SimulatedHost:
         settled, news, marks = asyncio.Event(), asyncio.Event(), dict[str, str]()
         settled.set()
         ports = {port_of(host): "simulated"}
-        chassis = cast("Chassis", SimpleNamespace(settled=settled, news=news, replica=None, workloads=lambda: ports))
+        plugged = SimpleNamespace(workloads=lambda: ports)
+        chassis = cast("Chassis", SimpleNamespace(settled=settled, news=news, replica=None, ports=plugged))
         watch, objects = MarkWatch(client, host), ObjectWatch(client)
         requests = ClusterRequests(host.name, lambda: cluster, None, layout, watch, marks, news)
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import itertools
 import json
 import time
 from collections.abc import Sequence
@@ -11,11 +14,13 @@ from tests.controller_bench import Databases
 from tests.interfaces.central import Central
 
 from ovenbird.model.cluster import Database
-from ovenbird.ovsdb import Client, Transaction
+from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.objects.rows import row_uuid
 
+FOLLOW_S = 0.2
 HEALTHY: dict[str, Any] = {
     "controller": "connected",
+    "held": False,
     "bfd": [{"chassis": "h1", "state": "up"}],
     "daemons": {"ovs-vswitchd": {"pid": 1, "alive": True}, "ovn-controller": {"pid": 2, "alive": True}},
 }
@@ -43,9 +48,20 @@ class Chassis:
             row = {"logical_port": binding, "type": kind, "datapath": datapath, "tunnel_key": 1}
             txn.insert("Port_Binding", row, uuid=row_uuid("Port_Binding", binding))
         await self._sb.transact(txn, timeout_s=5)
+        self._following = asyncio.create_task(self._follow())
         return self
 
+    async def _follow(self) -> None:
+        """Keep changing the nb_cfg of the chassis, which shows that they follow SB. It stays below any that NB has."""
+        for nb_cfg in itertools.cycle((2, 1)):
+            txn = Transaction("as ovn-controller")
+            txn.update("Chassis_Private", {"nb_cfg": nb_cfg}, where=[("nb_cfg", "==", 3 - nb_cfg)])
+            with contextlib.suppress(OvsdbError):
+                await self._sb.transact(txn, timeout_s=5)
+            await asyncio.sleep(FOLLOW_S)
+
     async def __aexit__(self, *error: object) -> None:
+        self._following.cancel()
         for client in (self._store, self._sb):
             await client.__aexit__(None, None, None)
 

@@ -1,8 +1,8 @@
 """The versions of the daemons that the tests run."""
 
 from ovenbird.install.programs import output_of, version_in
-from ovenbird.plan.capabilities import has_pre_vote
+from ovenbird.plan.capabilities import is_older
 
 OVN = version_in(output_of("ovn-controller", "--version"))
 OPENVSWITCH = version_in(output_of("ovsdb-server", "--version"))
-HAS_PRE_VOTE = has_pre_vote(OPENVSWITCH)
+HAS_PRE_VOTE = not is_older(OPENVSWITCH, "3.3")

@@ -105,7 +105,8 @@ _CLUSTER = _files(
 _FAILOVER = _files(
     "lab/cluster",
     "gateways/evidence gateways/gateway_drain gateways/gateway_health gateways/gateway_partition"
-    " gateways/gateway_return gateways/outside_changes gateways/traffic_without_sb status/drills",
+    " gateways/gateway_return gateways/outside_changes gateways/traffic_without_sb status/drills"
+    " gateways/stranded_hosts",
 )
 _GATEWAYS = _files(
     "lab",

@@ -93,6 +93,8 @@ from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.objects.gateway_ports import router_of
 
 READ_S = 10.0
+DIAGNOSIS_S = 40.0
+"""A diagnosis is needed most on an overloaded host, which takes long to make it."""
 WRITE_S = 110.0
 AUDIT_S = 60.0
 READY_S = 4.0
@@ -301,9 +303,9 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         get("/v1/foreign/{kind}/{name}", api.foreign_object),
         Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST"),
         Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S),
-        get("/v1/check", api.check),
-        get("/v1/hosts/{name}/loss", api.loss),
-        get("/v1/status", api.status),
+        get("/v1/check", api.check, timeout_s=DIAGNOSIS_S),
+        get("/v1/hosts/{name}/loss", api.loss, timeout_s=DIAGNOSIS_S),
+        get("/v1/status", api.status, timeout_s=DIAGNOSIS_S),
         get("/v1/attachments", api.attachments),
         get("/v1/guests", api.guests),
         post("/v1/attachments", api.attach),

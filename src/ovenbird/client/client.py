@@ -48,6 +48,18 @@ class _NoResponseError(Exception):
     """The request was sent, but no response arrived."""
 
 
+class _LateError(_NoResponseError):
+    """The server has not responded in time."""
+
+
+class Denied(Unavailable):
+    """The user may not use the API, so trying again is useless."""
+
+
+class Slow(Unavailable):
+    """A server is there, but needs more time."""
+
+
 class _UnixConnection(http.client.HTTPConnection):
     """HTTP over a Unix socket."""
 
@@ -110,7 +122,7 @@ class Client:
         """Yield the servers' responses, contacting each server only when needed. Raises the errors of `request`."""
         failures: list[str] = []
         last: Unavailable | None = None
-        is_denied = False
+        is_denied = is_slow = False
         for server in tuple(self.servers):
             try:
                 answer = self.request_one(server, method, path, body, timeout_s=timeout_s)
@@ -121,6 +133,7 @@ class Client:
                 if method != "GET":
                     raise _unknown_outcome(server, error) from None
                 failures.append(f"{server}: {error}")
+                is_slow |= isinstance(error, _LateError)
             except Unavailable as error:
                 failures.append(f"{server}: {error.message}")
                 last = error
@@ -133,8 +146,9 @@ class Client:
         if len(failures) == len(self.servers):
             if is_denied and last is None:
                 message, hint = "you do not have permission to use the API", "run the command with sudo"
-                raise Unavailable(message, code="no_server", evidence="; ".join(failures), hint=hint)
-            raise _unavailable(failures, last, is_far=any(isinstance(each, RemoteServer) for each in self.servers))
+                raise Denied(message, code="no_server", evidence="; ".join(failures), hint=hint)
+            error_class = Slow if is_slow else Unavailable
+            raise _unavailable(error_class, failures, last, self.servers)
 
     def on_response(
         self, server: Server, connection: http.client.HTTPConnection, answer: http.client.HTTPResponse
@@ -165,7 +179,7 @@ class Client:
                 payload = response.read()
                 self.on_response(server, connection, response)
             except TimeoutError:
-                raise _NoResponseError(f"no response within {timeout_s:g} s") from None
+                raise _LateError(f"no response within {timeout_s:g} s") from None
             except (OSError, http.client.HTTPException) as error:
                 failure = _NotSentError if _was_not_read(server, error) else _NoResponseError
                 raise failure(f"connection lost ({type(error).__name__}: {error})") from None
@@ -199,19 +213,19 @@ def _unknown_outcome(server: Server, error: Exception) -> Timeout:
     )
 
 
-def _unavailable(failures: Sequence[str], last: Unavailable | None, *, is_far: bool) -> Unavailable:
+def _unavailable(
+    error_class: type[Unavailable], failures: Sequence[str], last: Unavailable | None, servers: Sequence[Server]
+) -> Unavailable:
     if last and len(failures) == 1:
         return last
-    return Unavailable(
-        "no API server is available",
-        code=last.code if last else "no_server",
-        evidence="; ".join(failures),
-        hint=last.hint
-        if last
-        else _REMOTE_UNREACHABLE_HINT
-        if is_far
-        else "check that the agent is running on a central host",
-    )
+    if last:
+        hint = last.hint
+    elif any(isinstance(server, RemoteServer) for server in servers):
+        hint = _REMOTE_UNREACHABLE_HINT
+    else:
+        hint = "check that the agent is running on a central host"
+    code = last.code if last else "no_server"
+    return error_class("no API server is available", code=code, evidence="; ".join(failures), hint=hint)
 
 
 def decode_response(server: Server, status: int, payload: bytes) -> dict[str, Any]:

@@ -199,6 +199,11 @@ class Layout:
         return self.root / "var/log/ovenbird/bird.log"
 
     @property
+    def next_hops(self) -> Path:
+        """A gateway's cached copy of the external networks and static routes, whose next hops it probes."""
+        return self.state_dir / "next-hops.json"
+
+    @property
     def routed_networks(self) -> Path:
         """The host's cached copy of the external networks that it routes to."""
         return self.state_dir / "routed.json"

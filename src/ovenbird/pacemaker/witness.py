@@ -18,11 +18,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.install.system_setup import install, missing
-from ovenbird.model.errors import Down
+from ovenbird.model.errors import Down, Timeout
 from ovenbird.pacemaker.shared import SharedSecrets
 from ovenbird.plan.pacemaker.corosync import witness_clients
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
+from ovenbird.process.waiting import async_attempts
 
 PORT = 5403
 """The TCP port on which a witness listens."""
@@ -33,6 +34,8 @@ _WITNESS = Path("/etc/corosync/qnetd/nssdb")
 _DEVICE = Path("/etc/corosync/qdevice/net/nssdb")
 _EXPORTED = _DEVICE / "qdevice-net-node.p12"
 _STEP_S = 60.0
+_CONNECT_S, _POLL_S = 180.0, 0.5
+"""The hosts may have to install corosync-qdevice first."""
 _TOOL = "corosync-qdevice-net-certutil"
 
 
@@ -46,6 +49,20 @@ async def start_witness() -> str:
 async def connected_clients(name: str) -> dict[str, str]:
     """Return the address of each node ID that is connected to this witness under a cluster name."""
     return witness_clients(await run("corosync-qnetd-tool", "-l", timeout_s=_STEP_S), name)
+
+
+async def await_clients(name: str, count: int) -> None:
+    """Wait until this many hosts of a cluster have connected. Until then, none can take over. Raises Timeout."""
+    clients: dict[str, str] = {}
+    async for _ in async_attempts(_CONNECT_S, _POLL_S):
+        if len(clients := await connected_clients(name)) >= count:
+            return
+    raise Timeout(
+        f"the witness is registered, but only {len(clients)} of {count} central hosts have connected to it",
+        code="witness_unused",
+        evidence=f"connected after {_CONNECT_S:g} s: {', '.join(sorted(clients.values())) or 'none'}",
+        hint=f"they keep trying on TCP port {PORT}; `ovenbird status` on a central host shows what is missing",
+    )
 
 
 async def sign(cluster: str, request: str) -> str:

@@ -155,11 +155,6 @@ def listener_dscp(openvswitch: str) -> int:
     return 0 if is_older(openvswitch, "3.3") else 48
 
 
-def has_pre_vote(openvswitch: str) -> bool:
-    """Return whether a Raft member of this version raises its term only for an election that it can win."""
-    return not is_older(openvswitch, "3.3")
-
-
 def keeps_stale_megaflows(openvswitch: str) -> bool:
     """Return whether this version's userspace datapath can keep old actions in a megaflow that overlaps another."""
     return is_older(openvswitch, "3.1.3")

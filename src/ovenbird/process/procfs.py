@@ -30,6 +30,18 @@ def with_descendants(pid: int) -> Iterator[int]:
             yield from with_descendants(int(child))
 
 
+def is_agent_starting() -> bool:
+    """Return whether this host has an `ovenbird agent` process. One that is loading its code holds no lock yet."""
+    own = Path("/proc/self/ns/mnt").readlink()
+    for process in Path("/proc").glob("[0-9]*"):
+        words = _read(f"{process}/cmdline").rstrip("\0").split("\0")
+        if words[-1] == "agent" and any("ovenbird" in word for word in words[:-1]):
+            with suppress(OSError):
+                if (process / "ns/mnt").readlink() == own:
+                    return True
+    return False
+
+
 def describe(pid: int) -> str:
     """Return a process's program and what it has used so far."""
     cpu_s = main_ticks(pid) / os.sysconf("SC_CLK_TCK")

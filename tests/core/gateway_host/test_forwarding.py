@@ -23,6 +23,7 @@ from ovenbird.plan.gateway_host.forwarding.decision import (
 )
 from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
+from ovenbird.plan.gateway_host.forwarding.returning import Ranks, port_filter, ranks_of
 from ovenbird.plan.gateway_host.forwarding.yielding import RECONNECT_S, Duty, Offer, Uplinks
 
 G2 = frozenset({"g2"})
@@ -187,7 +188,7 @@ def test_old_gateway_of_a_planned_move_pauses_hands_over_and_withdraws_its_route
     assert gateway.after(1, requests=Requests(own=7)) == asked
     assert not gateway.after(0, paused_for="planned move 7").is_handing_over, "the pause has failed"
     assert not gateway.after(0, paused_for="planned move 6", is_paused=True).is_handing_over
-    paused = replace(asked, is_handing_over=True, has_current_flows=False, may_announce=False)
+    paused = replace(asked, is_handing_over=True, has_answered_move=True, has_current_flows=False, may_announce=False)
     assert gateway.after(0.25, paused_for="planned move 7") == replace(paused, rules=Rules(steered=KNOWN))
     silenced = replace(paused, rules=Rules(steered=KNOWN, suppressed=OWN))
     assert gateway.after(0.25, requests=Requests(own=7, silence=frozenset({ROUTER.mac}))) == silenced
@@ -232,7 +233,7 @@ def test_planned_move_ends_without_the_controller():
 
 def test_new_gateway_of_a_planned_move_steers_only_the_arriving_addresses_and_waits_briefly():
     gateway = Gateway(requests=Requests(senders=7))
-    assert gateway.after(1.75, served=KNOWN, requests=Requests(senders=7, silence=frozenset({"other"}))) == Decision(
+    assert gateway.after(3.375, served=KNOWN, requests=Requests(senders=7, silence=frozenset({"other"}))) == Decision(
         reason="the senders of a planned move still use the old gateway",
         answering=KNOWN,
         rules=Rules(steered=OTHERS),
@@ -240,6 +241,66 @@ def test_new_gateway_of_a_planned_move_steers_only_the_arriving_addresses_and_wa
         has_timers=True,
     )
     assert gateway.after(0.125) == Decision(answering=KNOWN)
+
+
+def test_pause_lasts_while_the_controller_renews_it_and_does_not_start_again():
+    gateway = Gateway(requests=Requests(own=7))
+    for renewals in range(1, 6):
+        assert gateway.after(3, requests=Requests(own=7, renewals=renewals)).pause == "planned move 7"
+    assert gateway.after(3.5).pause == ""
+    assert gateway.after(0, requests=Requests(own=7, renewals=9)).pause == ""
+
+
+@pytest.mark.parametrize(
+    ("host", "lost", "resumes"),
+    [({}, "g2", True), ({}, "n1", False), ({"gateways": frozenset(), "southbound": None}, "g2", True)],
+)
+def test_paused_host_resumes_at_once_when_a_gateway_fails(host, lost, resumes):
+    paused = Gateway(requests=Requests(own=7), **host)
+    assert (paused.after(0.125, sessions={**UP, lost: False}).pause == "") == resumes
+
+
+@pytest.mark.parametrize(
+    ("ranks", "sessions", "waits_s"),
+    [
+        pytest.param(Ranks(granted={"g3": None}), {"g2": True}, 6, id="it is alive, and slow"),
+        pytest.param(Ranks(), {"g2": True}, 2.5, id="it may be dead"),
+        pytest.param(Ranks(above={ROUTER: frozenset()}), {"g2": True}, 0, id="another has released a router"),
+        pytest.param(Ranks(above={ROUTER: frozenset()}), {"g2": False}, 2.5, id="no other has"),
+    ],
+)
+def test_booting_gateway_waits_for_a_session_with_a_third_gateway(ranks, sessions, waits_s):
+    others = frozenset({"g2", "g3"})
+    startup = Startup(process="1", has_links=True, has_flows=True, gateways=others)
+    gateway = Gateway(gateways=others, startup=startup, sessions={"g3": False, **sessions}, ranks=ranks)
+    began_s = gateway.now_s
+    while gateway.decision.tunnels is not Tunnels.OPEN:
+        gateway.after(0.125)
+    assert gateway.now_s - began_s == waits_s
+
+
+@pytest.mark.parametrize(
+    ("filters", "has_sb", "muted"),
+    [
+        pytest.param({"g2": "same"}, False, OTHERS, id="the other gateway agrees"),
+        pytest.param({"g2": "lowered"}, False, KNOWN, id="its priority was lowered"),
+        pytest.param({"g2": "lowered"}, True, KNOWN, id="its connection to SB has not noticed the outage"),
+        pytest.param({}, False, KNOWN, id="no message yet"),
+        pytest.param({"g2": "older version"}, False, KNOWN, id="an older version"),
+        pytest.param({}, True, OTHERS, id="it has SB"),
+    ],
+)
+def test_returning_gateway_holds_back_only_the_routers_that_are_not_its_own(filters, has_sb, muted):
+    orders = {"own": ("g1", "g2"), "other": ("g2", "g1")}
+    texts = {
+        "same": port_filter("g2", "g1", orders),
+        "lowered": port_filter("g2", "g1", dict.fromkeys(orders, ("g2", "g1"))),
+        "older version": "",
+    }
+    ports = {**dict.fromkeys(OWN, "own"), OTHER_ROUTER: "other"}
+    gateway = Gateway(sessions=DOWN, served=frozenset(), follows_sb=has_sb)
+    gateway.after(5, ranks=ranks_of("g1", orders, ports, {peer: texts[kind] for peer, kind in filters.items()}))
+    assert gateway.after(0.125, sessions=ONLY_COMPUTE, served=KNOWN).rules.muted == muted
 
 
 def test_gateway_that_failed_long_ago_does_not_disturb_a_planned_move():

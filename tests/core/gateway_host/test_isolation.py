@@ -180,11 +180,11 @@ def test_shared_isolation_mutes_nothing_until_another_gateway_returns_first() ->
     assert evaluate(CUT, GATEWAYS, False, shared, 7).blocked
 
 
-def test_recovery_from_a_brief_isolation_does_not_wait_for_a_gateway_that_had_failed_before() -> None:
+def test_recovery_from_an_isolation_does_not_wait_for_a_gateway_that_had_failed_before() -> None:
     def is_still_muted(*, g3_failed_s: float, back_s: float) -> bool:
         isolation = (g3_failed_s, ONE, True), (100, CUT, True), (back_s - 0.1, CUT, True)
         return last(*isolation, (back_s, ONE, True), (back_s + SETTLED_S, ONE, True)).restricted
 
     assert not is_still_muted(g3_failed_s=90, back_s=102)
     assert is_still_muted(g3_failed_s=99.5, back_s=102), "g3 was cut off by the same fault, and may have the routers"
-    assert is_still_muted(g3_failed_s=90, back_s=115), "g3 may have returned meanwhile"
+    assert not is_still_muted(g3_failed_s=90, back_s=115)

@@ -76,6 +76,7 @@ class ControlRoom:
         self.off = set()
         self.silent = set()
         """The hosts whose agent has stopped."""
+        self.without_sb = set()
         self.held = set()
         """The ports whose planned move waits for a copy of the connections."""
         self.requests = {}
@@ -83,7 +84,7 @@ class ControlRoom:
         self.nb = Placement()
         self.state = decision.State()
         self.promotions, self.events, self.moves = [], [], []
-        self.writes = 0
+        self.writes = self.nb_cfg = 0
         self._reported = {}
         self.change_controller()
 
@@ -126,6 +127,11 @@ class ControlRoom:
 
     def decide(self):
         self.now_s += 1
+        decided = self._decide_once()
+        self.nb_cfg += decided.needs_confirmation
+        return self._decide_once() if decided.needs_confirmation and self.state.orders.awaited else decided
+
+    def _decide_once(self):
         self.state, decided = decision.decide(self.state, self.snapshot(), self.now_s)
         self.promotions += [(change.port, change.gateway, change.cause) for change in decided.promotions]
         self.events += decided.events
@@ -158,7 +164,8 @@ class ControlRoom:
             reports=reports,
             majority_age_s=0.0,
             registered=frozenset(hosts),
-            confirms={name: name not in self.off for name in hosts},
+            confirms={name: name not in self.off | self.without_sb for name in hosts},
+            confirmed={name: 0 if name in self.off | self.without_sb else self.nb_cfg for name in hosts},
             not_rejoined=frozenset(),
             active={port: self.active(port) for port in ports.rows},
             senders=lambda: dict.fromkeys(ports.rows, frozenset({"n1"})),

@@ -45,7 +45,9 @@ ONCE_FAILED = {
 ONCE_FAILED_UPSTREAM = {
     11: "all routers left a drained gateway for a filtered one, without a trial",
     44: "the restart of an agent used up a router's only trial",
+    50: "a trial timed out as its router arrived on a gateway that had to rejoin the group",
     275: "the first misses on a full link counted as a dead next hop",
+    420: "an isolated gateway counted as back, because it was the first to report to a new controller",
 }
 
 

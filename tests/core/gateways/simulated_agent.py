@@ -10,7 +10,7 @@ from ovenbird.host.wire.arp_prober import finding_of
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.plan.chassis import southbound_path as sb
-from ovenbird.plan.gateway_host.forwarding import decision, pair
+from ovenbird.plan.gateway_host.forwarding import decision, pair, returning
 from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
 from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
@@ -171,12 +171,14 @@ class Agent:
             can_serve=("ext",) if can_serve else (),
             unreached=tuple(peer for peer, is_up in (seen.sessions or {}).items() if not is_up),
         )
-        if message == self.told:
-            return
-        self.told = message
+        is_due, self.told = message != self.told, message
         for peer, agent in site.agents.items():
-            if peer != self.name and site.draw(site.tunnel(self.name, peer)):
-                sent = replace(message, heard_request=self.heard[peer][0].request if peer in self.heard else 0)
+            if peer != self.name and (is_due or peer in message.unreached) and site.draw(site.tunnel(self.name, peer)):
+                sent = replace(
+                    message,
+                    heard_request=self.heard[peer][0].request if peer in self.heard else 0,
+                    grants=returning.port_filter(self.name, peer, site.last_seen[self.name].orders),
+                )
                 if self.name not in agent.heard or agent.heard[self.name][0] != sent:
                     agent.probe_s = 0
                 if self.name in agent.heard and agent.heard[self.name][0].request != sent.request:
@@ -205,6 +207,7 @@ class Agent:
             claimed_elsewhere=frozenset(site.addresses[router] for router in claimed_elsewhere),
             follows_sb=site.has_sb(name) if self.decision.is_isolated else None,
             isolated_peers_s=self._beacons(),
+            ranks=self._ranks(),
             peer_round=self._peer_round(),
             shares_routers=len(self.others) == 1 and any(len(order) == 2 for order in site.sb.orders.values()),
             uplinks=self._uplinks(),
@@ -228,6 +231,13 @@ class Agent:
         if startup is None or self.decision.tunnels is Tunnels.OPEN:
             return None
         return replace(startup, has_flows=self.site.now_s - self.started_s > FLOWS_S and self.site.has_sb(self.name))
+
+    def _ranks(self):
+        if not self.decision.is_returning:
+            return returning.Ranks()
+        ports = {address: router for router, address in self.site.addresses.items()}
+        grants = {peer: message.grants for peer, message in self.messages.items()}
+        return returning.ranks_of(self.name, self.site.last_seen[self.name].orders, ports, grants)
 
     def _beacons(self):
         site = self.site

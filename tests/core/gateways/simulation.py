@@ -87,6 +87,8 @@ class Faults:
     no_centrals: bool = False
     no_reports: bool = False
     """Whether the controller runs, but hears no host."""
+    no_management: tuple = ()
+    """The hosts that cannot reach the central hosts."""
     not_joined: tuple = ()
     """The hosts that have not joined again after the central hosts were restored."""
     majority_age_s: float = 0
@@ -192,8 +194,10 @@ class Handover:
         statuses = site.state.readiness.statuses
         self.losing = {move.before for move in moves if statuses[move.before].healthy} - self.taking
         self.senders = {host for move in moves for host in site.routers[move.router].workloads}
-        self.senders -= self.taking | self.losing
-        self.is_written = self.asks_for_silence = False
+        self.senders = (self.senders - self.taking - self.losing - set(site.faults.off)) & site.reporting()
+        self.is_written = self.asks_for_silence = self.is_cut_short = False
+        self.sessions = {}
+        """Those of each paused sender, when it was paused."""
         self.steps = self._run()
 
     def requests(self, host):
@@ -202,13 +206,14 @@ class Handover:
         own = self.number if host in self.losing | self.senders else 0
         lost = [self.site.addresses[move.router].mac for move in self.moves if move.before == host]
         silence = frozenset(lost if own and self.asks_for_silence else ())
-        return Requests(own=own, silence=silence, senders=self.number if self.senders and not own else 0)
+        senders = self.number if self.senders and not own else 0
+        return Requests(own=own, silence=silence, senders=senders, renewals=int(self.site.now_s / planned_move.RENEW_S))
 
     def _run(self):
         site = self.site
-        yield from self._wait(
-            planned_move.PAUSE_TIMEOUT_S, lambda: all(map(site.is_paused, self.losing | self.senders))
-        )
+        asked = self.losing | self.senders
+        yield from self._wait(planned_move.PAUSE_TIMEOUT_S, lambda: all(map(site.is_paused, asked)))
+        self.sessions = {host: site.chassis[host].bfd for host in self.senders}
         site.write_nb(raises_nb_cfg=True)
         self.is_written = True
         yield from self._wait(
@@ -222,7 +227,7 @@ class Handover:
 
     def _wait(self, timeout_s, is_done):
         until_s = self.site.now_s + timeout_s
-        while self.site.now_s < until_s and not is_done():
+        while self.site.now_s < until_s and not (is_done() or self.is_cut_short):
             yield True
 
 
@@ -263,6 +268,8 @@ class Site:
         self.ports = read_ports(self.inventory, lists, manages_foreign=True)
         self.nb = Placement()
         self.sb = Southbound()
+        self.last_seen = dict.fromkeys(self.gateways, self.sb)
+        """Gateway -> what its relay and its agent have of SB."""
         self.claims = dict.fromkeys(self.routers)
         self.reports = {}
         """Host -> its last report, and when that arrived."""
@@ -377,8 +384,11 @@ class Site:
         return any(host in router.workloads for router in self.routers.values())
 
     def reaches_centrals(self, host):
-        is_cut = self.faults.no_centrals or self.faults.no_reports
+        is_cut = self.faults.no_centrals or self.faults.no_reports or host in self.faults.no_management
         return not (is_cut or host in self.faults.off or host in self.faults.not_joined)
+
+    def reporting(self):
+        return {host for host, (_, at_s) in self.reports.items() if self.now_s - at_s <= HEARTBEAT_STALE_S}
 
     def has_sb(self, host):
         """Whether a host's ovn-controller runs, and is connected to SB or to a copy."""
@@ -387,7 +397,10 @@ class Site:
 
     def is_paused(self, host):
         if host in COMPUTES:
-            return self.handover is not None and host in self.handover.senders
+            if self.handover is None or host not in self.handover.senders or not self.reaches_centrals(host):
+                return False
+            now = self.chassis[host].bfd
+            return all(now.get(peer) for peer, was_up in self.handover.sessions.get(host, {}).items() if was_up)
         return host in self.agents and bool(self.agents[host].decision.pause)
 
     def confirms(self, host):
@@ -490,6 +503,7 @@ class Site:
         self._icmp_tokens = min(5, self._icmp_tokens + self.faults.icmp_per_s * step_s)
         while self._queue and self._queue[0][0] <= self.now_s:
             heapq.heappop(self._queue)[2]()
+        self.last_seen |= {name: self.sb for name in self.gateways if self.reaches_centrals(name)}
         self._run_bfd(skipped_s=step_s - STEP_S)
         for name in self.random.sample(list(self.agents), len(self.agents)):
             self.agents[name].step()
@@ -543,6 +557,7 @@ class Site:
             agent = self.agents.get(name)
             uses_copy = agent is not None and agent.path is Path.COPY
             before = chassis.serving, chassis.sessions.keys()
+            self._has_news |= not (uses_copy or self.confirms(name))
             chassis.recompute(self._copy_of_sb(agent) if uses_copy else self.sb, self.routers, self.gateways)
             if (chassis.serving, chassis.sessions.keys()) != before:
                 self._changed_s = self.now_s
@@ -562,10 +577,10 @@ class Site:
 
     def _copy_of_sb(self, agent):
         """Return a gateway's local copy, which omits a peer that has failed."""
-        orders = {}
-        for router, order in self.sb.orders.items():
+        orders, copied = {}, self.last_seen[agent.name]
+        for router, order in copied.orders.items():
             orders[router] = tuple(gateway for gateway in order if gateway != agent.decision.failed_peer) or order
-        return replace(self.sb, orders=orders)
+        return replace(copied, orders=orders, nb_cfg=self.chassis[agent.name].sb.nb_cfg)
 
     def _send_reports(self):
         for host, chassis in self.chassis.items():
@@ -594,8 +609,9 @@ class Site:
             for peer, end in self.chassis[host].sessions.items()
         )
         # Tunnel probes also cover the hosts with which there is no BFD session.
-        unreached = (peer for peer in self.chassis if not self.wire(host, peer) * self.wire(peer, host))
-        tunnels = TunnelsReport(answers=True, faults=tuple(TunnelFault(peer=peer) for peer in unreached))
+        unreached = tuple(peer for peer in self.chassis if not self.wire(host, peer) * self.wire(peer, host))
+        faults = tuple(TunnelFault(peer=peer) for peer in unreached)
+        tunnels = TunnelsReport(answers=True, faults=faults, silent=unreached)
         facts = HostFacts(bfd=bfd, tunnels=tunnels, daemons=RUNNING, controller=CONNECTED)
         if host in self.faults.no_ovn_controller:
             daemons = {**RUNNING, OVN_CONTROLLER: DaemonReport(pid=0, alive=False)}
@@ -624,7 +640,7 @@ class Site:
             if not next(self.handover.steps, False):
                 self.handover = None
                 self.note_change()
-            elif not self.handover.is_written or self.state.orders.waiting:
+            elif not self.handover.is_written:
                 return
         if self.state is None:
             watched = frozenset(map(frozenset, itertools.combinations(self.nb.watched.get("ext", ()), 2)))
@@ -637,9 +653,10 @@ class Site:
         self.note_snapshot(snapshot)
         self.state, decided = self.decide(self.state, snapshot, self.now_s)
         self.promotions += [(round(self.now_s, 2), promotion) for promotion in decided.promotions]
-        if self.handover is not None and self.state.orders.waiting:
-            return  # the next batch waits for the end of this one
-        orders, moves = waiting_moves.begin_batch(self.state.orders)
+        waiting = self.state.orders.waiting
+        if self.handover is not None:
+            self.handover.is_cut_short |= waiting_moves.has_emergency(self.state.orders, decided.promotions)
+        orders, moves = waiting_moves.begin_batch(self.state.orders, held=waiting if self.handover else ())
         self.state = replace(self.state, orders=orders)
         if moves:
             self.handover = Handover(self, moves)
@@ -665,6 +682,7 @@ class Site:
             majority_age_s=self.faults.majority_age_s,
             registered=registered,
             confirms={host: self.confirms(host) for host in registered},
+            confirmed={host: self.chassis[host].sb.nb_cfg for host in registered},
             not_rejoined=frozenset(self.faults.not_joined),
             active=self.claims,
             senders=lambda: {name: frozenset(router.workloads) for name, router in self.routers.items()},
@@ -673,7 +691,8 @@ class Site:
 
     def write_nb(self, *, raises_nb_cfg):
         orders = self.state.orders
-        self.nb = orders.placement
+        kept = {name: self.nb.routers[name] for name in waiting_moves.waiting_routers(orders)}
+        self.nb = replace(orders.placement, routers={**orders.placement.routers, **kept})
         if edits := list(waiting_moves.due_edits(orders)):
             foreign = {name: with_edits(port, edits) for name, port in self.ports.foreign.items()}
             self.ports = replace(self.ports, foreign=foreign)
@@ -684,4 +703,5 @@ class Site:
         sb = Southbound(orders=groups, is_watched=bool(self.nb.watched), nb_cfg=self.sb.nb_cfg + raises_nb_cfg)
         if sb != self.sb:
             self.sb = sb
+            self.last_seen |= {name: sb for name in self.gateways if self.reaches_centrals(name)}
             self.note_change()

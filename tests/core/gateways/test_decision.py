@@ -74,6 +74,21 @@ def test_undrain_of_another_gateway_cancels_no_move(kind):
     assert room.moves == [Move("r", "g1", "g2")]
 
 
+@both_kinds
+def test_move_that_has_not_begun_is_put_off_while_a_host_cannot_follow(kind):
+    room = room_with(kind)
+    room.held, room.drained = {"r"}, {"g1"}
+    room.run(2)
+    room.facts["n1"] = {"controller": "not connected"}
+    room.run(1)
+    room.held = set()
+    room.run(30)
+    assert room.moves == []
+    room.facts["n1"] = {}
+    room.run(2)
+    assert room.moves == [Move("r", "g1", "g2")]
+
+
 def test_undrain_does_not_cancel_a_requested_move():
     room = room_with("declared")
     room.held, room.drained = {"r"}, {"g1"}

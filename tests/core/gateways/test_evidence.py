@@ -107,11 +107,13 @@ def test_report_narrows_down_the_physical_networks_of_a_gateway_unless_it_is_emp
 
 @pytest.mark.parametrize("host", ["n1", "g1"])
 @pytest.mark.parametrize(("answers", "active"), [(True, "g1"), (False, "g2"), (None, "g2")])
-def test_drain_waits_for_a_host_that_forwards_without_its_management_network(host, answers, active):
+def test_drain_waits_for_a_host_without_the_central_hosts_that_answers_tunnel_probes(host, answers, active):
     room = room_with("declared")
-    with_hosts(room, **{host: {"tunnel_address": "10.1.0.1"}})
-    room.facts["g2"] = {"tunnels": TunnelsReport(silent={True: (), False: (host,), None: None}[answers])}
-    room.silent = {host}
+    for name in room.facts:
+        room.facts[name] = {"bfd": ()}
+    room.facts["g2"]["tunnels"] = TunnelsReport(silent={True: (), False: (host,), None: None}[answers])
+    room.run(1)
+    room.silent = room.without_sb = {host}
     room.run(30)
     room.drained = {"g1"}
     room.run(2)

@@ -240,3 +240,36 @@ def test_pause_in_the_traffic_costs_no_packet_without_the_central_hosts(seed):
     site, silent = started(seed, ONE_ROUTER), Faults(no_centrals=True, icmp_per_s=0)
     site.run(5, Faults(no_centrals=True))
     assert impaired_s(site.run(3, silent) + site.run(12, replace(silent, is_idle=True))) == 0
+
+
+@seeded
+def test_router_is_tried_on_a_standby_whose_uplink_loses_packets(seed):
+    site = started(seed, ONE_ROUTER)
+    lossy = Faults(uplink={"g2": 0.15})
+    site.run(30, lossy)
+    site.run(20, replace(FILTERED, uplink=lossy.uplink))
+    assert gateways_in_use(site) == {"g2"}
+
+
+@pytest.mark.long
+@seeded
+@pytest.mark.parametrize("restart_s", [0.5, 1.0, 1.5, 2.0, 2.5])
+def test_restart_of_the_standbys_agent_does_not_leave_a_router_on_a_filtered_gateway(seed, restart_s):
+    site = started(seed, SPREAD)
+    (filtered,) = site.answering("b")
+    (standby,) = {"g1", "g2"} - {filtered}
+    faults = Faults(ip_in={filtered: 1})
+    site.run(restart_s, faults)
+    site.run(3, replace(faults, no_agent=(standby,)))
+    site.run(30, faults)
+    assert gateways_in_use(site) == {standby}
+
+
+@seeded
+def test_dead_gateway_does_not_preempt_a_last_resort_when_it_returns(seed):
+    site = started(seed, ONE_ROUTER)
+    lossy = Faults(uplink={"g2": 0.3})
+    site.run(30, lossy)
+    site.drain("g1")
+    site.run(15, replace(lossy, off=("g1",)))
+    assert site.state.orders.first("r") == "g2"

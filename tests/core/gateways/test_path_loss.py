@@ -14,7 +14,8 @@ from ovenbird.model.reports.facts import (
 )
 from ovenbird.model.reports.loss import NO_LOSS, Loss, LossReport, UplinkLoss
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
-from ovenbird.plan.gateways.health.loss import Cuts, Path, PathLoss, find_cuts, has_loss, loss_rates, path_loss
+from ovenbird.plan.gateways.health.cuts import Cuts, find_cuts
+from ovenbird.plan.gateways.health.loss import Path, PathLoss, has_loss, loss_rates, path_loss
 from ovenbird.plan.gateways.requirements import Requirements
 
 MAC, HOP = "0a:00:00:00:00:01", "next hop of public"

@@ -53,3 +53,9 @@ def test_session_in_a_delayed_report_counts_as_down_only_if_no_newer_report_foll
     failed = report("down", is_late=is_late)
     state, _ = observe(state, failed, 10, 0.2)
     assert observe(state, failed, 10 + after_s, 0.2)[1]["g1"].facts.bfd_up["g2"] is is_up
+
+
+def test_partition_of_two_avoided_gateways_keeps_the_one_that_still_forwards():
+    lossy = {frozenset({"g1", "g2"}): Partition(why=PairFault.PARTITION, is_cut=False)}
+    both = ("g1", "g2")
+    assert allowed_members(both, both, "g1", lossy, avoided=both, senders={"g1", "n1"}, stopped={"g1"}) == ("g2",)

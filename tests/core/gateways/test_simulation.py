@@ -248,3 +248,150 @@ def test_routers_leave_their_last_resort_only_when_the_isolated_gateway_forwards
     site.run(10, Faults(cuts=cuts))
     assert impaired_s(site.run(10, Faults())) == 0
     assert site.answering("r") == {"g1"}
+
+
+def isolated(site, gateway):
+    return tuple(pair for pair in permutations(site.chassis, 2) if gateway in pair)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("known_for_s", [0, 30])
+def test_drain_waits_for_a_host_that_has_lost_the_central_hosts(seed, known_for_s):
+    site = Site(seed, routers=BOTH_KINDS)
+    samples = site.run(4 + known_for_s, Faults(no_management=("n1",)))
+    site.drain("g1")
+    samples += site.run(40)
+    assert site.answering("r") == site.answering("f") == {"g1"}
+    samples += site.run(5, Faults())
+    assert site.answering("r") == site.answering("f") == {"g2"}
+    assert impaired_s(samples) == 0
+
+
+@pytest.mark.parametrize("faults", [Faults(no_agent=("n1",)), Faults(no_agent=("g1",)), Faults(off=("n1",))])
+def test_drain_does_not_wait_for_a_stopped_agent_or_a_dead_host(faults):
+    site = Site(0, routers=BOTH_KINDS)
+    site.run(30, faults)
+    site.drain("g1")
+    site.run(3)
+    assert site.answering("r") == site.answering("f") == {"g2"}
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("fault", ["off", "no_carrier"])
+def test_gateway_that_fails_and_returns_strands_no_host_without_the_central_hosts(seed, fault):
+    site = Site(seed, routers={"r": Router(kind="manual"), "f": Router(kind=FOREIGN)})
+    cut_off = Faults(no_management=("n1",))
+    site.run(4, cut_off)
+    site.run(30, replace(cut_off, **{fault: ("g1",)}))
+    assert impaired_s(site.run(60, cut_off)) < 15
+    assert impaired_s(site.run(10, Faults())) == 0
+
+
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("off", [(), ("g3",)])
+def test_gateway_whose_tunnels_return_without_the_databases_holds_back_none_of_its_own_routers(seed, off):
+    site = Site(seed, gateways=3)
+    alone = Faults(no_centrals=True, off=off)
+    site.run(10, alone)
+    site.run(15, replace(alone, cuts=isolated(site, "g1")))
+    held_back_s = 0
+    for _ in range(100):
+        site.run(0.05, alone)
+        held_back_s += 0.05 * ("r" in site.chassis["g1"].serving and "g1" not in site.forwarding("r"))
+    assert (held_back_s <= 0.05, site.answering("r")) == (True, {"g1"})
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_gateway_whose_priority_was_lowered_while_it_was_cut_off_does_not_answer_when_it_returns(seed):
+    site = Site(seed, routers=BOTH_KINDS)
+    site.run(15, Faults(cuts=isolated(site, "g1"), no_management=("g1",)))
+    samples = site.run(2.5, Faults(no_management=("g1",))) + site.run(10, Faults())
+    assert {gateway for sample in samples for gateway in sample.answering["r"]} == {"g2"}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_router_leaves_a_gateway_with_a_cut_tunnel_for_one_that_is_out_of_its_group(seed):
+    site = Site(seed)
+    apart = (("g1", "g2"), ("g2", "g1"))
+    site.run(15, Faults(cuts=apart))
+    assert site.sb.orders["r"] == ("g1",)
+    assert 0 < impaired_s(site.run(30, Faults(cuts=(*apart, ("g1", "n1"))))) < 10
+
+
+@pytest.mark.parametrize("trouble", ["drain", "loss"])
+@pytest.mark.parametrize("off", [(), ("g1",)], ids=["first gateway", "behind a dead one"])
+def test_router_that_still_forwards_stays_for_a_host_that_has_lost_the_central_hosts(trouble, off):
+    site = Site(0, gateways=3)
+    site.run(1, Faults(no_management=("n1",)))
+    cut_off = Faults(no_management=("n1",), off=off)
+    site.run(20 if off else 1, cut_off)
+    (active,) = site.answering("r")
+    if trouble == "drain":
+        site.drain(active)
+    site.run(60, replace(cut_off, uplink={active: 0.2} if trouble == "loss" else {}))
+    assert site.answering("r") == {active} == {site.chassis["n1"].gateway_for("r")}
+    site.run(10, replace(site.faults, no_management=()))
+    assert active not in site.answering("r")
+
+
+@pytest.mark.parametrize("second", ["n2", "g2"])
+def test_router_does_not_go_back_for_one_host_if_another_one_could_not_follow(second):
+    site = Site(0, routers={"r": Router(kind="manual")})
+    site.run(30, Faults(no_management=("n1",)))
+    site.run(20, Faults(no_management=("n1",), uplink={"g1": 1}))
+    site.run(120, Faults(no_management=("n1", second)))
+    assert site.answering("r") == {"g2"}
+
+
+class SlowSite(Site):
+    """Its compute hosts confirm each nb_cfg only after several seconds, and never at about the same time."""
+
+    def _snapshot(self):
+        snapshot, self._has_news = super()._snapshot(), True
+        raised_s = vars(self).setdefault("raised_s", {0: 0.0})
+        raised_s.setdefault(self.sb.nb_cfg, self.now_s)
+        late = {
+            host: max((number for number, at_s in raised_s.items() if at_s + lag_s <= self.now_s), default=0)
+            for host, lag_s in {"n1": 4, "n2": 8}.items()
+        }
+        confirms = {host: number >= self.sb.nb_cfg for host, number in late.items()}
+        return replace(snapshot, confirmed=snapshot.confirmed | late, confirms=snapshot.confirms | confirms)
+
+
+def test_drain_begins_although_the_hosts_are_slow_to_confirm():
+    site = SlowSite(0)
+    site.run(10)
+    site.drain("g1")
+    site.run(20)
+    assert site.answering("r") == {"g2"}
+
+
+def test_returned_gateway_takes_over_although_its_only_other_peer_is_dead():
+    site = Site(0, gateways=3, routers={"r": Router(("g2",))})
+    site.run(20, Faults(off=("g3",)))
+    site.run(20, Faults(off=("g3", "g1")))
+    site.run(4, Faults(off=("g3",)))
+    assert impaired_s(site.run(15, Faults(off=("g3",), no_carrier=("g2",)))) < 3
+
+
+def test_requested_move_that_waits_for_its_turn_outlasts_a_short_stall_of_a_host():
+    site = Site(0, routers=dict.fromkeys("ab", Router(kind="manual")))
+    site.move("a", "g2")
+    site.move("b", "g1")
+    for _ in range(100):
+        if not site.state.orders.waiting:
+            site.run(0.05)
+    assert site.state.orders.waiting
+    site.run(2, Faults(no_ovn_controller=("n2",)))
+    site.run(30, Faults())
+    assert (site.answering("a"), site.answering("b")) == ({"g2"}, {"g1"})
+
+
+def test_drain_behind_a_dead_gateway_moves_nothing_to_one_without_a_carrier():
+    site = Site(0, gateways=3, routers={"r": Router(kind="preempt")})
+    site.run(20, Faults(off=("g1",)))
+    silent = Faults(off=("g1",), no_agent=("g2",))
+    site.run(20, silent)
+    site.run(10, replace(silent, no_carrier=("g3",)))
+    site.drain("g2")
+    assert impaired_s(site.run(15)) == 0

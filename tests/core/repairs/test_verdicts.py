@@ -12,7 +12,7 @@ from ovenbird.plan.repairs.policy import Case, Verdict, decide
 def test_member_that_cannot_write_its_log_is_stopped_even_in_maintenance_mode():
     paused = Case(now_s=0, lasted_s=60, is_paused=True)
     assert decide(policy.CANNOT_WRITE, paused) is Verdict.ACT
-    assert decide(policy.PARTITIONED, paused) is Verdict.PAUSED
+    assert decide(policy.LEAVING_LEADER, paused) is Verdict.PAUSED
 
 
 def test_daemon_that_keeps_exiting_is_started_ever_later_but_at_least_every_ten_seconds():

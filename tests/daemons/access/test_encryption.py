@@ -78,6 +78,7 @@ async def test_single_central_host_enables_tls_and_keeps_its_data(tmp_path: Path
 
         # As after `init` or `join`, a cluster file is ignored with a warning, whatever it contains.
         layout.former_cluster_file.unlink()
+        earlier_agents = len(site.events("c1", "agent.started")) - 1  # the running one may see the file too
         layout.cluster_file.write_text("timers: fast\n")
         site.stop_agent("c1")
         site.start()
@@ -85,7 +86,8 @@ async def test_single_central_host_enables_tls_and_keeps_its_data(tmp_path: Path
         spec = await eventually(lambda: ask("get", "cluster", "site", "-o", "json").json.get("spec"), within_s=10)
         assert spec["tls"] == str(layout.keys)
         await eventually(warns_of_the_file, within_s=10)
-        assert len(site.events("c1", "cluster_file.ignored")) in (1, 2)  # the previous agent may have seen it too
+        warnings = len(site.events("c1", "cluster_file.ignored"))
+        assert 1 <= warnings <= len(site.events("c1", "agent.started")) - earlier_agents
         layout.cluster_file.unlink()
         await eventually(lambda: warns_of_the_file() is False, within_s=10, every_s=0.5)
     finally:

@@ -86,6 +86,7 @@ class Machine:
     def __init__(self, cluster: Cluster, name: str, root: Path, room: Attributes) -> None:
         self.name = name
         self.layout = Layout(root / name)
+        self.lease_table = "ovenbird_lease" + re.sub(r"\W", "_", str(self.layout.root))
         self._cluster = cluster
         self._room = room
         self._parts: list[asyncio.Task[None]] = []
@@ -108,8 +109,7 @@ class Machine:
         for spec in (self.tier.northd.spec, *(server.spec for server in self.tier.members.values())):
             await daemon.kill(spec)
         await daemon.kill(self.tier.guard.spec)
-        table = "ovenbird_lease" + re.sub(r"\W", "_", str(self.layout.root))
-        await run("nft", "-f", "-", stdin=f"add table inet {table}\ndelete table inet {table}\n")
+        await run("nft", "-f", "-", stdin=f"add table inet {self.lease_table}\ndelete table inet {self.lease_table}\n")
         for mark in (self.layout.root / "run/ovenbird").glob("databases*"):
             mark.unlink()
         for attributes in (self._room.there, self._room.revisions, self._room.scores):
@@ -300,7 +300,8 @@ async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hos
     await host.start()
 
 
-async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine]) -> None:
+@pytest.mark.parametrize("reloads_firewall", [False, pytest.param(True, marks=pytest.mark.long)])
+async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine], reloads_firewall) -> None:
     first, _ = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
     await first.start()
@@ -312,15 +313,15 @@ async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list
     assert guard is not None
     os.kill(guard.pid, signal.SIGSTOP)  # simulates a frozen host
 
-    async def is_refused() -> bool:
-        try:
-            await write(active, "during", within_s=1)
-        except (OvsdbError, TimeoutError):
-            return True
-        return False
+    async def has_expired() -> bool:
+        return "elements" not in await run("nft", "list", "set", "inet", first.lease_table, "held")
 
-    await eventually(is_refused, within_s=10)
+    await eventually(has_expired, within_s=10)  # a failed write would not show it: the machine may just be slow
+    with pytest.raises((OvsdbError, TimeoutError)):
+        await write(active, "during", within_s=1)
     assert await first.order("monitor") == PROMOTED  # only the expired lease blocks the writes
+    if reloads_firewall:
+        await run("nft", "delete", "table", "inet", first.lease_table)
     os.kill(guard.pid, signal.SIGCONT)
 
     async def follows() -> bool:

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.site import DAEMONS, Site, cluster_of
-from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually
 
 from ovenbird.central.raft import election_timer
@@ -175,52 +174,6 @@ async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp
         site.power_cut()
 
 
-@pytest.mark.skipif(HAS_PRE_VOTE, reason="with pre-vote, a lone candidate never raises its term")
-@pytest.mark.parametrize("others", [("c1", "c2"), ("c1",)])
-async def test_candidate_with_an_outdated_timer_does_not_prevent_an_election(
-    tmp_path: Path, others: tuple[str, ...]
-) -> None:
-    site = Site(tmp_path, cluster_of(3))
-
-    async def southbound(name: str) -> RaftStatus:
-        status = await site.status(name, Database.SB)
-        assert status is not None
-        return status
-
-    async def command(name: str, *words: str) -> None:
-        await unixctl(f"{site.layout(name).database_run(Database.SB)}.ctl", *words, timeout_s=5)
-
-    async def raise_timer() -> bool:
-        for name in ("c1", "c2"):
-            if (status := await southbound(name)).is_leader and status.election_timer_ms < 8000:
-                await command(
-                    name, "cluster/change-election-timer", Database.SB.value, str(2 * status.election_timer_ms)
-                )
-        return [(await southbound(name)).election_timer_ms for name in ("c1", "c2")] == [8000, 8000]
-
-    async def has_leader() -> bool:
-        return all([(await southbound(name)).is_serving for name in (*others, "c3")])
-
-    try:
-        site.start()
-        await eventually(site.is_whole, within_s=60)
-        for name in ("c1", "c2", "c3"):
-            site.stop_agent(name)
-        await command("c3", "cluster/failure-test", "stop-raft-rpc")  # a partition, in which the timer grows
-        await eventually(raise_timer, within_s=20, every_s=0.3)
-        await eventually(lambda: _has_role(site, "c3", "candidate"), within_s=10)
-        if "c2" not in others:
-            site.kill_daemon("c2", DAEMONS[1])
-        site.start("c3")
-        # The restart also ends the partition. Without it, c3 raises its term five times per election of the others.
-        (restart, *_) = await eventually(lambda: site.events("c3", "database.candidate_restarted"), within_s=20)
-        await eventually(has_leader, within_s=20 if "c2" in others else 60)
-        if "c2" in others:
-            assert (await southbound("c3")).term <= restart["term"] + 4
-    finally:
-        site.power_cut()
-
-
 async def test_timer_does_not_outrun_a_slow_follower(tmp_path: Path) -> None:
     site = Site(tmp_path, cluster_of(3))
 
@@ -244,7 +197,6 @@ async def test_timer_does_not_outrun_a_slow_follower(tmp_path: Path) -> None:
         await _stays(lambda: has_timer("c1", 2 * before_ms), for_s=3)
         signal_follower("-CONT")
         await eventually(lambda: has_timer(slow, 16_000), within_s=20)
-        assert not site.events(slow, "database.candidate_restarted")
     finally:
         site.power_cut()
 

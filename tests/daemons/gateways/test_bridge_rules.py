@@ -28,9 +28,9 @@ def chassis_that_suppresses(address):
         forwarding=forwarding,
         settled=settled,
         bonds=SimpleNamespace(members=lambda _physnet: ["eth1"]),
-        port_number=lambda _name: 1,
-        patch_number=lambda _localnet: 2,
-        port_mac=lambda _name: "02:00:00:00:00:01",
+        ports=SimpleNamespace(
+            number=lambda _name: 1, patch_number=lambda _localnet: 2, mac=lambda _name: "02:00:00:00:00:01"
+        ),
     )
 
 

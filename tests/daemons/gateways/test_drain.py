@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator
@@ -130,6 +131,17 @@ async def test_move_to_an_unhealthy_gateway_happens_once_it_is_healthy(
     assert order(service, "r1") == ["g1", "g2"]
     await chassis.report("g2")
     await ordered(service, "r1", "g2", "g1")
+
+
+async def test_drain_waits_for_a_gateway_that_is_starting(service: ControllerService, chassis: Chassis) -> None:
+    await declare(service, r1="{failback: manual}")
+    await chassis.claim(BINDING.format("r1"), "g1")
+    await chassis.report("g2", held=True)
+    await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
+    drain = asyncio.create_task(GatewayOperations(service).drain("g1"))
+    assert not (await asyncio.wait([drain], timeout=1))[0]
+    await chassis.report("g2")
+    assert (await drain).moves == (Move("r1", "g1", "g2"),)
 
 
 async def test_transient_claim_is_not_recorded_as_a_change(service: ControllerService, chassis: Chassis) -> None:

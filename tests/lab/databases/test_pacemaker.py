@@ -27,6 +27,7 @@ from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.install.system_setup import OCF_AGENT
 from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.plan.pacemaker.resources import ADDRESS
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
@@ -255,9 +256,32 @@ def test_pacemaker_does_not_stall_when_a_replaced_host_thaws(lab: Lab) -> None:
         settled = (f"Unpromoted {former.name}", f"Promoted {successor.name}", f"Started {successor.name}")
         eventually_sync(lambda: all(map(resources(successor).count, settled)), within_s=15, every_s=1)
 
-    for _ in range(3):
+    for _ in range(FAILOVERS):
         first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
-        freeze_until_replaced(lab.nodes[first], next(node for name, node in lab.nodes.items() if name != first))
+        with monitor_writes([Host(node) for node in lab.nodes.values()], lab.spec.address) as seen:
+            freeze_until_replaced(lab.nodes[first], next(node for name, node in lab.nodes.items() if name != first))
+        assert (seen.overlaps(), seen.vip_without_databases) == ([], [])
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_host_whose_lease_has_expired_does_not_get_the_virtual_ip_again(lab: Lab) -> None:
+    """On a slow host, Pacemaker may check the address before the databases. A short interval forces that order."""
+    hosts = [Host(node) for node in lab.nodes.values()]
+    node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    check = '<op id="often" name="monitor" interval="200ms" timeout="20s"/>'
+    resource = f'<primitive id="{ADDRESS}"><operations>{check}</operations></primitive>'
+    node.run(["cibadmin", "--modify", "--allow-create", "--scope", "resources", "--xml-text", resource]).checked()
+
+    def expire(former: Node) -> None:
+        with monitor_writes(hosts, lab.spec.address) as seen:
+            eventually_sync(lambda: len(seen.taken) > 20, within_s=20)
+            assert former.run(["nft", "flush", "set", "inet", "ovenbird_lease", "held"]).ok
+            eventually_sync(lambda: not Host(former).path(ACTIVE).exists(), within_s=10)
+            eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+        assert (seen.overlaps(), seen.vip_without_databases) == ([], [])
+
+    for _ in range(FAILOVERS):
+        expire(lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)])
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))

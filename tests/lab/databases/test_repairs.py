@@ -9,7 +9,6 @@ from tests.lab.guest_events import shell
 from tests.lab.labs import CENTRALS_ONLY, await_healthy
 from tests.waiting import eventually_sync, stays_true
 
-from ovenbird.plan.capabilities import has_pre_vote
 from ovenbird_lab.lab.faults import DiskStall, Kill, Partition
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.network import SwitchOutage
@@ -36,16 +35,12 @@ def test_short_switch_outage_restarts_nothing(lab):
     assert daemons(lab) == before
 
 
-def test_member_in_a_long_partition_is_restarted_only_without_pre_vote(lab):
+def test_member_in_a_long_partition_is_not_restarted(lab):
     await_healthy(lab)
     node = next(node for node in lab.nodes.values() if not raft_status(node, "nb").is_leader)
     server, cut = node.daemon("nb"), Partition(lab=lab, nodes=(node.name,))
     cut.inject()
-    if has_pre_vote(shell(node, "ovsdb-server --version").split()[3]):
-        stays_true(lambda: server.is_alive, for_s=25)
-    else:
-        stays_true(lambda: server.is_alive, for_s=10)
-        eventually_sync(lambda: not server.is_alive, within_s=15)
+    stays_true(lambda: server.is_alive, for_s=25)
     cut.heal()
     await_healthy(lab)
 

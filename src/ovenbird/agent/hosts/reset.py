@@ -142,7 +142,7 @@ def _identity_files(layout: Layout, plan: Reset) -> list[Path]:
     files = [layout.keys, layout.node_file, layout.bootstrap_flag, layout.monitor_token, layout.access_file]
     files += [layout.cluster_uuid_file, layout.leaving_flag]
     if plan.stops_forwarding:
-        files += [layout.southbound_cluster, layout.routed_networks]
+        files += [layout.southbound_cluster, layout.routed_networks, layout.next_hops]
         files += [layout.southbound_copy_file, layout.southbound_copy_served]
     underlay = layout.state_dir / "underlay.json"
     moved = read_underlay(underlay)

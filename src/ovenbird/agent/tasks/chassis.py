@@ -160,7 +160,7 @@ def health_section(
     backups = Backups(cluster.name, host.name, layout)
 
     def add_facts(facts: HostFacts) -> HostFacts:
-        taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
+        taken = {*chassis.ports.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
         bond_members = {member: bond for bond, members in bonds.in_switch.items() for member in members}
         interfaces = possible_uplinks({*taken, *bond_members})
         facts = replace(

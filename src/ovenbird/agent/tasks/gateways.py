@@ -24,6 +24,7 @@ from ovenbird.host.gateways.forwarding.isolation import watch_isolation
 from ovenbird.host.gateways.forwarding.pair import PeerWatch, run_responder
 from ovenbird.host.gateways.forwarding.planned_move import MoveRequests
 from ovenbird.host.gateways.forwarding.recompute import Recompute
+from ovenbird.host.gateways.forwarding.returning import RankWatch
 from ovenbird.host.gateways.forwarding.stale_megaflows import purge_after_moves
 from ovenbird.host.gateways.forwarding.yielding import watch_uplinks
 from ovenbird.host.gateways.neighbors import NeighborSharing
@@ -104,6 +105,7 @@ def gateway_tasks(
         "announcer": partial(announcer.run, routed),
         "bridge-rules": rules.run,
         "isolation": partial(watch_isolation, host, chassis, southbound, rows, announcer, gateway_health),
+        "ranks": RankWatch(chassis, rows, announcer, gateway_health.peers).run,
         "yielding": partial(watch_uplinks, chassis, gateway_health, rows, announcer),
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
         "stale-megaflows": partial(purge_after_moves, chassis),

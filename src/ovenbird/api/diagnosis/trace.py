@@ -71,6 +71,7 @@ class Tracer:
         """
         protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         await self._service.store.ready(READY_S)
+        await self._service.gateways.await_new_sessions()
         view = self._service.store.inventory
         try:
             source = resolve_source(query.source, view)

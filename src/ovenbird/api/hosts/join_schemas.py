@@ -179,3 +179,5 @@ class WitnessRegistered(Reply):
 
     cluster: str
     witness: str
+    hosts: NotRequired[int]
+    """The number of central hosts."""

@@ -60,7 +60,7 @@ async def register_witness(
     write_shared(await import_certificate(shared, address, authority, certificate))
     await store.apply([Document("Cluster", cluster.name, _settings(service, address))])
     _log.info(WITNESS_REGISTERED, extra={"witness": name, "address": address})
-    return {"cluster": cluster.name, "witness": address}
+    return {"cluster": cluster.name, "witness": address, "hosts": len(cluster.centrals)}
 
 
 def _shared() -> SharedSecrets:

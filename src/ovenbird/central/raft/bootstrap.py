@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import socket
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,15 +11,12 @@ from ovenbird.central.raft.log import header_value
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.raft_status import RaftStatus
-from ovenbird.ovsdb import OvsdbError, ServerDatabase, parse_remote, probe_server
+from ovenbird.ovsdb import OvsdbError, ServerDatabase, probe_server
 from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerResponse
-from ovenbird.plan.raft.quorum import is_in_contact, majority
 from ovenbird.process.command import CommandFailed
 from ovenbird.process.system.keys import tls_of
 
 PEER_TIMEOUT_S = 1.0
-SYN_TIMEOUT_S = 0.25
-"""The kernel of the other host responds, however busy its server is."""
 
 
 async def read_file(path: Path) -> DatabaseFile | None:
@@ -56,44 +52,19 @@ async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
     return Peer(name=host.name, raft_remote=raft_remote, answer=answer, cid=cid, detail=detail)
 
 
-async def may_have_other_leader(cluster: Cluster, host: Host, database: Database, own: RaftStatus) -> bool:
-    """Whether another member is the leader, or is ahead and connected to one that may be new, or none responds."""
-    responded = []
+async def has_other_leader(cluster: Cluster, host: Host, database: Database, own: RaftStatus) -> bool:
+    """Whether another member is the leader, or is ahead and connected to one that may be new."""
 
     def knows_leader(row: ServerDatabase) -> bool:
-        responded.append(row)
         return row.cid == own.cid and (row.leader or (row.connected and (row.index or 0) >= own.log_end))
 
-    return await _any_peer(cluster, host, database, knows_leader) is not None or not responded
+    return await _any_peer(cluster, host, database, knows_leader) is not None
 
 
 async def other_leader(cluster: Cluster, host: Host, database: Database, cid: str) -> str:
     """Return the server ID of the leader of cluster `cid` if it is on another central host, or ""."""
     row = await _any_peer(cluster, host, database, lambda row: row.cid == cid and row.leader)
     return (row.sid or "") if row else ""
-
-
-async def lacks_committed_entries(cluster: Cluster, host: Host, database: Database, own: RaftStatus) -> bool:
-    """Whether another member has applied an entry beyond the end of this member's log. Raft cannot elect it then."""
-    ahead = await _any_peer(cluster, host, database, lambda row: row.cid == own.cid and (row.index or 0) >= own.log_end)
-    return ahead is not None
-
-
-async def is_partitioned(status: RaftStatus) -> bool:
-    """Whether the hosts of a majority of the members cannot be reached. That of a busy, hung or dead server can."""
-    silent = [one.address for one in status.members if one.nickname == status.leader or not is_in_contact(status, one)]
-    needed = majority(len(status.members))
-    return len(silent) >= needed and sum(await asyncio.gather(*map(_is_unreachable, silent))) >= needed
-
-
-async def _is_unreachable(raft_remote: str) -> bool:
-    """Ask the kernel afterwards. A timeout would also expire if this process were late."""
-    remote = parse_remote(raft_remote)
-    with socket.socket(socket.AF_INET6 if ":" in remote.host else socket.AF_INET) as probe:
-        probe.setblocking(False)
-        probe.connect_ex((remote.host, remote.port))
-        await asyncio.sleep(SYN_TIMEOUT_S)
-        return probe.connect_ex((remote.host, remote.port)) not in (0, errno.EISCONN, errno.ECONNREFUSED)
 
 
 async def _any_peer(

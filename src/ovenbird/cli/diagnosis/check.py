@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.diagnosis.connectivity import connectivity
+from ovenbird.cli.shell.api_client import patiently
 from ovenbird.cli.shell.completion import complete_hosts
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.options import WORD
@@ -63,11 +64,11 @@ def check(ctx: click.Context, /, without: tuple[str, ...], nb: str, sb: str, out
     if ctx.invoked_subcommand:
         return
     if host:
-        lost = servers.client().get(path_to("hosts", host, "loss"), timeout_s=CHECK_TIMEOUT_S)
+        lost = _get(servers, path_to("hosts", host, "loss"))
         rows = [[label(one["fate"]), one["text"]] for one in lost["consequences"]]
         emit(lost, output, lambda: wrapped_table(["impact", "detail"], rows))
         ctx.exit(Degraded.exit_status if any(one["fate"] == "stops" for one in lost["consequences"]) else 0)
-    response = _other_ovn(nb, sb, keys) if is_other else servers.client().get("/v1/check", timeout_s=CHECK_TIMEOUT_S)
+    response = _other_ovn(nb, sb, keys) if is_other else _get(servers, "/v1/check")
     emit(response, output, lambda: as_text(response))
     for unknown in response["unknown"]:
         say(f"could not check: {unknown}")
@@ -78,6 +79,10 @@ def check(ctx: click.Context, /, without: tuple[str, ...], nb: str, sb: str, out
 
 
 check.add_command(connectivity)
+
+
+def _get(servers: Servers, path: str) -> dict[str, Any]:
+    return patiently(lambda timeout_s: servers.client().get(path, timeout_s=timeout_s), CHECK_TIMEOUT_S)
 
 
 def _other_ovn(nb: str, sb: str, keys: Mapping[str, Path | None]) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -48,11 +48,15 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
     emit(answer, output, lambda: f"{answer['witness']} is the witness of cluster {answer['cluster']}")
 
 
-async def _register(client: JoinClient, address: str) -> dict[str, str]:
-    from ovenbird.pacemaker.witness import connected_clients, sign, start_witness
+async def _register(client: JoinClient, address: str) -> dict[str, Any]:
+    from ovenbird.pacemaker.witness import await_clients, connected_clients, sign, start_witness
 
     authority = await start_witness()
     clients = await connected_clients(client.token.cluster)
     response = await asyncio.to_thread(client.witness, address, authority, clients)
-    certificate = await sign(response.get("name", client.token.cluster), response["request"])
-    return await asyncio.to_thread(client.witness, address, authority, clients, certificate)
+    name = response.get("name", client.token.cluster)
+    certificate = await sign(name, response["request"])
+    answer: dict[str, Any] = await asyncio.to_thread(client.witness, address, authority, clients, certificate)
+    if answer.get("hosts") == 2:  # only two central hosts use a witness
+        await await_clients(name, 2)
+    return answer

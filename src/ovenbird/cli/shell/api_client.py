@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any
+from typing import Any, TypeVar
 
-from ovenbird.cli.shell.output import escape_response
-from ovenbird.client.client import Client, Server
+from ovenbird.cli.shell.output import escape_response, say
+from ovenbird.client.client import Client, Denied, Server, Slow
 from ovenbird.model.errors import Unavailable
 from ovenbird.process.waiting import attempts
 
@@ -23,11 +23,22 @@ class EscapingClient(Client):
         return answer
 
 
-LOCK_TIMEOUT_S = 5.0
-"""Time from `systemctl start` until the agent holds its lock, on a busy host."""
-START_TIMEOUT_S = 15.0
-"""Time until the agent serves the API."""
+LAUNCH_TIMEOUT_S = 5.0
+"""Time from `systemctl start` until the agent's process exists, on a busy host."""
+SLOW_TIMEOUT_S = 45.0
+"""Time limit for a server that is known to be there. It is longer than the server's own."""
 POLL_S = 0.1
+
+T = TypeVar("T")
+
+
+def patiently(request: Callable[[float], T], timeout_s: float) -> T:
+    """Make a request with a short time limit, so that it skips a hung server. If all are slow, give them more time."""
+    try:
+        return request(timeout_s)
+    except Slow:
+        say(f"no response within {timeout_s:g} s; trying again for {SLOW_TIMEOUT_S:g} s")
+    return request(SLOW_TIMEOUT_S)
 
 
 def is_central_host() -> bool:
@@ -43,11 +54,12 @@ def is_expected() -> bool:
     """Whether an agent that serves the API is running or starting on this host."""
     from ovenbird.agent.identity import is_agent_running
     from ovenbird.model.layout import Layout
+    from ovenbird.process.procfs import is_agent_starting
 
-    for _ in attempts(LOCK_TIMEOUT_S, POLL_S, strict=True):
+    for _ in attempts(LAUNCH_TIMEOUT_S, POLL_S, strict=True):
         if not is_central_host():
             return False
-        if is_agent_running(Layout().agent_pidfile):
+        if is_agent_running(Layout().agent_pidfile) or is_agent_starting():
             return True
     return False
 
@@ -57,12 +69,14 @@ class LocalClient(EscapingClient):
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
         """Yield the single response. A change that the server received is never resent; that raises `Timeout`."""
-        deadline_s = time.monotonic() + min(timeout_s, START_TIMEOUT_S)
+        deadline_s = time.monotonic() + min(timeout_s, SLOW_TIMEOUT_S)
         while True:
             try:
                 yield from super().responses(method, path, body, timeout_s=timeout_s)
                 return
             except Unavailable as error:
-                if error.code != "no_server" or time.monotonic() > deadline_s or not is_expected():
+                if error.code != "no_server" or isinstance(error, Denied) or not is_expected():
                     raise
+                if time.monotonic() > deadline_s:
+                    raise Slow(error.message, code=error.code, evidence=error.evidence, hint=error.hint) from None
             time.sleep(POLL_S)

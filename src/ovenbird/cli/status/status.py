@@ -5,17 +5,19 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import click
 
 from ovenbird.cli.gateways.gateway import since
+from ovenbird.cli.shell.api_client import patiently
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.operations import detail_text
 from ovenbird.cli.shell.output import WIDE, ago, emit, label, say, table, wide_output_option, wrapped_table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.cli.status.pause import as_text as paused
-from ovenbird.model.errors import Degraded, Down, Unavailable
+from ovenbird.model.errors import Degraded, Down, Timeout, Unavailable
 from ovenbird.model.problems import first_few
 
 REQUEST_TIMEOUT_S = 6.0
@@ -63,18 +65,18 @@ def status(ctx: click.Context, watch: bool, interval_s: float, is_wide: bool, ou
     while watch:
         _refresh(servers, output, is_wide=is_wide)
         time.sleep(max(0.2, interval_s))
-    seen = fetch_status(servers)
+    seen = patiently(partial(fetch_status, servers), REQUEST_TIMEOUT_S)
     emit(seen, output, lambda: as_text(seen, is_wide=is_wide))
     ctx.exit(EXIT[seen["verdict"]])
 
 
-def fetch_status(servers: Servers) -> dict[str, Any]:
+def fetch_status(servers: Servers, timeout_s: float) -> dict[str, Any]:
     """Return the status from the best-informed host.
 
     That is the active controller's host, which alone reports repaired drift, or else a host that is not partitioned.
     """
     best: dict[str, Any] | None = None
-    for seen in servers.client().get_each("/v1/status", timeout_s=REQUEST_TIMEOUT_S):
+    for seen in servers.client().get_each("/v1/status", timeout_s=timeout_s):
         if seen["drift"] is not None and not seen["cut_off"]:
             return seen
         if best is None or (best["cut_off"] and not seen["cut_off"]):
@@ -85,8 +87,8 @@ def fetch_status(servers: Servers) -> dict[str, Any]:
 
 def _refresh(servers: Servers, output: str, *, is_wide: bool) -> None:
     try:
-        seen = fetch_status(servers)
-    except Unavailable as error:
+        seen = patiently(partial(fetch_status, servers), REQUEST_TIMEOUT_S)
+    except (Unavailable, Timeout) as error:
         say(f"status unavailable: {error.message} {error.evidence}")
         return
     if output == "table" and sys.stdout.isatty():

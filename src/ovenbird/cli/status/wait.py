@@ -11,8 +11,8 @@ import click
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.output import emit, output_option, table
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.status.status import fetch_status
-from ovenbird.client.client import Client
+from ovenbird.cli.status.status import REQUEST_TIMEOUT_S, fetch_status
+from ovenbird.client.client import Client, Denied, Slow
 from ovenbird.model.errors import Degraded, OvenbirdError, Problem, Timeout, Unavailable, UserError
 
 RESPONSE_MARGIN_S = 10.0
@@ -22,8 +22,16 @@ POLL_S = 0.5
 
 def wait_for(client: Client, revision: int | None, timeout_s: float) -> dict[str, Any]:
     """Wait until every chassis has applied a revision of the desired state (None: the current one)."""
-    body = {"revision": revision, "timeout_s": timeout_s}
-    return client.post("/v1/wait", body, timeout_s=timeout_s + RESPONSE_MARGIN_S)
+    deadline_s, left_s = time.monotonic() + timeout_s, timeout_s
+    while True:
+        try:
+            body = {"revision": revision, "timeout_s": left_s}
+            return client.post("/v1/wait", body, timeout_s=left_s + RESPONSE_MARGIN_S)
+        except (Unavailable, Timeout) as error:  # the request changes nothing, so it can be repeated
+            left_s = deadline_s - time.monotonic() - POLL_S
+            if left_s <= 0 or isinstance(error, Denied):
+                raise
+        time.sleep(POLL_S)
 
 
 def shortfall(realised: Mapping[str, Any], timeout_s: float) -> OvenbirdError | None:
@@ -84,13 +92,16 @@ def wait_until(servers: Servers, what: str, timeout_s: float) -> tuple[dict[str,
 
     Raises Unavailable if no server responds at the deadline.
     """
-    deadline_s = time.monotonic() + timeout_s
+    deadline_s, request_s = time.monotonic() + timeout_s, REQUEST_TIMEOUT_S
     while True:
         try:
-            seen = fetch_status(servers)
-        except Unavailable:
-            if time.monotonic() >= deadline_s:
+            seen = fetch_status(servers, request_s)
+        except (Unavailable, Timeout) as error:
+            left_s = deadline_s - time.monotonic()
+            if left_s <= 0 or isinstance(error, Denied):
                 raise
+            if isinstance(error, Slow):
+                request_s = max(REQUEST_TIMEOUT_S, min(2 * request_s, left_s))
         else:
             lacking = _unmet(seen, what)
             if not lacking:
@@ -136,8 +147,10 @@ def wait(ctx: click.Context, what: str, revision: int | None, timeout_s: float, 
     By default, waits until every chassis has applied the desired state, and reports each chassis as done, lagging or
     dead, with the time it took. Exits with 75 if a chassis still lags at the timeout, and with 4 if only dead ones do.
 
-    With --for healthy or --for leader, waits for that condition instead, and retries while no server responds. Exits
-    with 75 on timeout. -o json prints the last status.
+    With --for healthy or --for leader, waits for that condition instead. Exits with 75 on timeout. -o json prints the
+    last status.
+
+    It keeps trying while no server responds, and exits with 69 if none does at the timeout.
     """
     servers: Servers = ctx.obj
     if what != "realised":

@@ -20,10 +20,11 @@ from ovenbird.controller.store.records import GatewayChangeRecord, gateway_uuid,
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.store import Store
 from ovenbird.controller.store.writer import Proposal
-from ovenbird.model.errors import Unavailable
+from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.records.operations import read_operations
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Transaction
+from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.gateways.health.readiness import Readiness
 from ovenbird.plan.gateways.order.rebalance import Move
@@ -31,8 +32,11 @@ from ovenbird.plan.gateways.order.requests import PendingFailback, drain_moves, 
 from ovenbird.plan.gateways.values import Cause, Gateways, RouterState
 from ovenbird.plan.objects.rows import Placement
 from ovenbird.plan.operations.conflicts import conflict_error, undrain_conflict
+from ovenbird.process.waiting import async_attempts
 
 READY_TIMEOUT_S = 4.0
+START_TIMEOUT_S = 30.0
+POLL_S = 0.5
 MAX_SHOWN = 3
 
 
@@ -120,7 +124,7 @@ class GatewayOperations:
             txn.insert("Gateway", {"name": node, "drained": True}, uuid=gateway_uuid(node))
             return Proposal(MovePlan(moves), txn, lambda: node in self._store.state.drained, rows=1)
 
-        return await self._write(propose)
+        return await self._write_once_started(propose)
 
     async def undrain(self, node: str, *, dry_run: bool = False, by_operator: bool = False) -> MovePlan:
         """Return a drained gateway to service. Routers that will fail back automatically are listed in `later`.
@@ -154,7 +158,7 @@ class GatewayOperations:
             )
             return self._set_preferred(moves, {move.router: to for move in moves}, Cause.MOVE, dry_run=dry_run)
 
-        return await self._write(propose)
+        return await self._write_once_started(propose)
 
     async def rebalance(self, *, dry_run: bool = False) -> MovePlan:
         """Spread routers evenly over the healthy gateways with the fewest moves."""
@@ -195,6 +199,19 @@ class GatewayOperations:
     async def _write(self, propose: Callable[[], Proposal[MovePlan]]) -> MovePlan:
         await self._store.ready(READY_TIMEOUT_S)
         return await self._store.write(propose)
+
+    async def _write_once_started(self, propose: Callable[[], Proposal[MovePlan]]) -> MovePlan:
+        """Like `_write`, but wait instead of refusing for lack of a healthy gateway while one is starting."""
+        patient_until_s = 0.0
+        async for _ in async_attempts(START_TIMEOUT_S, POLL_S):
+            try:
+                return await self._write(propose)
+            except Refused as error:
+                if self._service.gateways.starting():
+                    patient_until_s = time.monotonic() + HANDSHAKE_S  # its sessions come up after its tunnels open
+                if error.code not in ("last_gateway", "not_good") or time.monotonic() >= patient_until_s:
+                    raise
+        return await self._write(propose)
 
     def _placement(self) -> Placement:
         return placement_in_nb(self._store.inventory, self._service.nb.index, self._store.cluster.chassis_names)

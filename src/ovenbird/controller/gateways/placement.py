@@ -49,9 +49,18 @@ class GatewayPlacement:
     """Feeds the decision with snapshots, and tells the reconciler what to write."""
 
     def __init__(
-        self, store: Store, view: GatewayView, events: Events, request_confirmation: Callable[[], None]
+        self,
+        store: Store,
+        view: GatewayView,
+        events: Events,
+        request_confirmation: Callable[[], None],
+        on_failure: Callable[[], None],
     ) -> None:
-        """`request_confirmation` asks all chassis to confirm nb_cfg."""
+        """`request_confirmation` asks all chassis to confirm nb_cfg.
+
+        `on_failure` is called when a router leaves a gateway that no longer forwards.
+        """
+        self._on_failure = on_failure
         self._store = store
         self._view = view
         self._events = events
@@ -92,6 +101,8 @@ class GatewayPlacement:
         self._view.state, decided = decision.decide(self._with_latest_readiness(), self._view.snapshot(), now_s)
         if decided.needs_confirmation:
             self._request_confirmation()
+        if waiting_moves.has_emergency(self.orders, decided.promotions):
+            self._on_failure()
         for event in decided.events:
             self._emit(event)
         self._promotions |= {promotion.port: (promotion, now_s) for promotion in decided.promotions}

@@ -9,7 +9,9 @@ ready. The move therefore has these steps:
 3. When the senders confirm the change, have the old gateways stop announcing the moved addresses.
 4. When traffic to the old gateways has drained, resume them.
 
-A host that cannot pause never blocks a move. Agents also resume automatically after a timeout.
+Each step waits for its hosts, so a slow host makes the move longer instead of losing packets. An agent resumes
+automatically after a few seconds. The controller therefore keeps withdrawing the agents' acknowledgments, and each
+withdrawal renews the pause. A host that cannot pause never blocks a move.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Iterable
 
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_HANDED_OVER, GATEWAY_NOT_HELD, Events
@@ -27,15 +29,17 @@ from ovenbird.controller.store.fence import begin_in_store
 from ovenbird.controller.store.records import handover_uuid
 from ovenbird.controller.store.store import Store
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.gateways.health.checks import has_failed_check
 from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.process.tasks import first_of
 
-PAUSE_TIMEOUT_S = 0.4
+PAUSE_TIMEOUT_S = 3.0
 """How long a host may take to confirm its pause. After that, the move continues without it."""
-CLAIM_TIMEOUT_S = 1.2
-"""How long the new gateways may take to claim their ports and confirm their flows. Shorter than an agent's pause."""
-SWITCH_TIMEOUT_S = 0.8
+CLAIM_TIMEOUT_S = 10.0
+"""How long the new gateways may take to claim their ports and confirm their flows."""
+SWITCH_TIMEOUT_S = 10.0
 """How long the senders may take to confirm that they send to the new gateways."""
-SUPPRESS_TIMEOUT_S = 0.8
+SUPPRESS_TIMEOUT_S = 3.0
 """How long the old gateways may take to confirm that they stopped announcing the moved addresses."""
 IN_FLIGHT_S = 0.2
 """Time for packets that are still in flight to pass through an old gateway."""
@@ -44,8 +48,11 @@ SETTLE_S, MAX_SETTLE_S = 0.15, 0.5
 
 After its claim they get as much time as the claim took, within these bounds.
 """
-RECOMPUTE_TIMEOUT_S = 3.0
+RECOMPUTE_TIMEOUT_S = 15.0
 """How long after a move the next one may wait for the resumed hosts to install their flows."""
+RENEW_S = 1.0
+STEPS = NEW_GATEWAYS, SENDERS, OLD_GATEWAYS = "new gateways", "hosts that send", "old gateways"
+"""Whom a move waits for, as named in its event."""
 WRITE_S = 1.0
 
 
@@ -59,6 +66,7 @@ class PlannedMove:
         view: GatewayView,
         events: Events,
         bump_nb_cfg: Callable[[float], Awaitable[int]],
+        on_finished: Callable[[], None],
     ) -> None:
         """`bump_nb_cfg` takes a timeout, increments nb_cfg for all chassis to confirm, and returns the new value."""
         self._store = store
@@ -69,9 +77,29 @@ class PlannedMove:
         self._held: dict[str, int] = {}
         """Paused host -> request number."""
         self._resume_task: asyncio.Task[None] | None = None
+        self._on_finished = on_finished
+        self._is_urgent = asyncio.Event()
         self._resumed: frozenset[str] = frozenset()
         """The hosts that the previous move paused."""
-        self._resumed_s = -math.inf
+        self._resumed_s = self._renewed_s = -math.inf
+
+    def can_begin(self) -> bool:
+        """Return whether the hosts of the previous move have been resumed and have installed its flows.
+
+        If not, `on_finished` is called when it is worth asking again.
+        """
+        if self._resume_task is not None and not self._resume_task.done():
+            return False
+        hosts, self._resumed = self._resumed, frozenset()
+        left_s = self._resumed_s + RECOMPUTE_TIMEOUT_S - time.monotonic()
+        if hosts and left_s > 0:
+            self._start(self._wait_for_recomputes(hosts, left_s))
+            return False
+        return True
+
+    def cut_short(self) -> None:
+        """Resume the paused hosts now, because they have to follow a router that leaves a broken gateway."""
+        self._is_urgent.set()
 
     @contextlib.asynccontextmanager
     async def during(self, moves: Collection[Move]) -> AsyncIterator[None]:
@@ -79,26 +107,53 @@ class PlannedMove:
         if not moves:
             yield
             return
-        await self.wait_finished()
-        senders = await self._pause_hosts(moves)
-        began_s = time.monotonic()
+        self._is_urgent.clear()
+        self._renewed_s = time.monotonic()
+        renewing = asyncio.create_task(self._renew_pauses(), name="renew-pauses")
+        senders, began_s = frozenset[str](), time.monotonic()
         try:
+            senders, began_s = await self._pause_hosts(moves), time.monotonic()
             yield
         finally:
-            self._resume_task = asyncio.create_task(self._resume_in_order(moves, senders, began_s), name="handover")
+            renewing.cancel()
+            self._start(self._finish(moves, senders, began_s))
 
-    async def wait_finished(self) -> None:
-        """Wait until all hosts of the previous move have been resumed and have installed its flows."""
-        if self._resume_task is not None:
-            await asyncio.wait((self._resume_task,))
-        await self._wait_for_recomputes()
+    def _start(self, work: Coroutine[None, None, None]) -> None:
+        self._resume_task = asyncio.create_task(work, name="handover")
+        self._resume_task.add_done_callback(lambda _: self._on_finished())
 
-    async def _wait_for_recomputes(self) -> None:
+    async def _finish(self, moves: Collection[Move], senders: frozenset[str], began_s: float) -> None:
+        paused, pending = frozenset(self._held), list(STEPS)
+        steps = self._resume_in_order(moves, senders, began_s, pending)
+        await first_of(steps, self._renew_pauses(), self._is_urgent.wait())
+        await self._release(self._held.keys())
+        self._resumed, self._resumed_s = paused, time.monotonic()
+        took_ms = round(1000 * (time.monotonic() - began_s))
+        self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=pending)
+
+    async def _renew_pauses(self) -> None:
+        """Ask the paused hosts to confirm their pause again, until cancelled."""
+        while True:
+            await asyncio.sleep(self._renewed_s + RENEW_S - time.monotonic())
+            self._renewed_s = time.monotonic()
+            confirmed = [request for request in self._held.items() if self._is_confirmed(request)]
+            if confirmed and self._leadership.is_leader:
+                txn = begin_in_store(self._leadership.epoch, "renew the pauses of a planned move")
+                for request in confirmed:
+                    txn.update("Handover", {"held": False}, uuid=handover_uuid(*request))
+                with contextlib.suppress(OvsdbError):
+                    await self._store.client.transact(txn, timeout_s=WRITE_S)
+
+    def _is_confirmed(self, request: tuple[str, int]) -> bool:
+        known = self._store.state.handovers
+        return request in known and known[request].held
+
+    def _failed_gateways(self) -> set[str]:
+        return {name for name, facts in self._view.reports().items() if has_failed_check(facts.fitness)}
+
+    async def _wait_for_recomputes(self, hosts: Collection[str], left_s: float) -> None:
         """Wait for the hosts that have just been resumed. Paused again, they would keep the previous move's routers."""
-        left_s = self._resumed_s + RECOMPUTE_TIMEOUT_S - time.monotonic()
-        hosts, self._resumed = self._resumed, frozenset()
-        if not hosts or left_s <= 0:
-            return
+        hosts = set(hosts) - self._view.unreachable().keys()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(left_s):
                 # The first confirmation may fall between the agent's commands to resume and to recompute.
@@ -112,41 +167,40 @@ class PlannedMove:
         taking = {move.after for move in moves}
         losing = {name for name in {move.before for move in moves} - taking if self._view.readiness(name).healthy}
         senders = self._view.senders({move.router for move in moves}) - taking - losing
+        senders -= self._view.unreachable().keys()
         new = dict.fromkeys((*losing, *senders), request)
         if not await self._write(new, ()):
             return frozenset()
         self._held = new
-        known = self._store.state.handovers
+        late, failed = set(new), self._failed_gateways()
 
-        def is_held(request: tuple[str, int]) -> bool:
-            return request in known and known[request].held
+        def is_over() -> bool:
+            late.difference_update(name for name in new if self._is_confirmed((name, new[name])))
+            return not (late and self._failed_gateways() <= failed)  # nothing is decided during this wait
 
-        try:
-            await self._store.wait_for(lambda: all(map(is_held, new.items())), timeout_s=PAUSE_TIMEOUT_S)
-        except TimeoutError:
-            self._events.emit(
-                GATEWAY_NOT_HELD, gateways=sorted(name for name, number in new.items() if not is_held((name, number)))
-            )
+        with contextlib.suppress(TimeoutError):
+            await self._store.wait_for(is_over, timeout_s=PAUSE_TIMEOUT_S)
+        if late:
+            self._events.emit(GATEWAY_NOT_HELD, gateways=sorted(late))
         return frozenset(senders)
 
-    async def _resume_in_order(self, moves: Collection[Move], senders: frozenset[str], began_s: float) -> None:
-        paused = frozenset(self._held)
+    async def _resume_in_order(
+        self, moves: Collection[Move], senders: frozenset[str], began_s: float, pending: list[str]
+    ) -> None:
+        """Take the steps up to the release of the old gateways, and remove those that succeed from `pending`."""
         number = await self._wait_for_new_gateways(moves)
-        late = [] if number is not None else ["new gateways"]
+        if number is not None:
+            pending.remove(NEW_GATEWAYS)
         # Workloads on a new gateway already use it, so waiting would only keep their replies on the old one.
         has_switched = self._view.senders({move.router for move in moves}) & {move.after for move in moves}
         if not (senders or has_switched) or number is None:
             await asyncio.sleep(max(SETTLE_S, min(time.monotonic() - began_s, MAX_SETTLE_S)))
         if senders:
             await self._release(senders)
-            if number is not None and not await self._wait_for_senders(senders, number):
-                late.append("hosts that send")
-        if number is not None and not await self._suppress_announcements(moves):
-            late.append("old gateways")
-        await self._release(self._held.keys())
-        self._resumed, self._resumed_s = paused, time.monotonic()
-        took_ms = round(1000 * (time.monotonic() - began_s))
-        self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=late)
+        if number is None or await self._wait_for_senders(senders, number):
+            pending.remove(SENDERS)
+        if number is None or await self._suppress_announcements(moves):
+            pending.remove(OLD_GATEWAYS)
 
     async def _wait_for_new_gateways(self, moves: Collection[Move]) -> int | None:
         """Return the nb_cfg that all new gateways confirmed after claiming their ports, or None on timeout.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 
 from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.ovn.sb_watch import SbWatch
@@ -21,10 +22,10 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S, is_reporting, is_silent
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY
-from ovenbird.plan.gateways.bfd_timers import bfd_timers
+from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S, bfd_timers
 from ovenbird.plan.gateways.decision import State
 from ovenbird.plan.gateways.health import partition, readiness
-from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers
+from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers, has_only_new_sessions
 from ovenbird.plan.gateways.health.readiness import Readiness, ReadinessState
 from ovenbird.plan.gateways.order.members import conditions_of, declared_state, foreign_state
 from ovenbird.plan.gateways.ports import Ports, actual_senders, read_ports
@@ -119,6 +120,7 @@ class GatewayView:
             majority_age_s=self._majority_age_s(),
             registered=frozenset(chassis.keys() & progress.keys()) if self._sb.synced else None,
             confirms=confirms,
+            confirmed={name: row["nb_cfg"] for name, row in progress.items()},
             not_rejoined=frozenset(restored - progress.keys()),
             active=self.active_gateways(),
             senders=self._senders_by_port,
@@ -195,6 +197,22 @@ class GatewayView:
         return {
             host: why for host, why in self.unreachable().items() if host in dead or not (was_alone or host in watched)
         }
+
+    def starting(self) -> list[str]:
+        """Return the gateways that are about to become healthy, as of the last observation."""
+        reports = self._reports()
+        unready = (name for name in self.names if not self.readiness(name).healthy)
+        return [name for name in unready if readiness.is_starting(reports.get(name))]
+
+    async def await_new_sessions(self) -> None:
+        """Wait briefly while a host that reports looks dead only because its BFD sessions have not come up yet."""
+
+        def are_known() -> bool:
+            reports = self._reports()
+            return not any(has_only_new_sessions(host, reports) for host in dead_peers(bfd_endpoints(reports)))
+
+        with suppress(TimeoutError):
+            await self._store.wait_for(are_known, timeout_s=HANDSHAKE_S)
 
     def readiness(self, name: str) -> Readiness:
         """Return a gateway's readiness at the last observation."""

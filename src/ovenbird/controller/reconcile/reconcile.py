@@ -82,9 +82,9 @@ class Reconciler:
         self._unreachable = unreachable
         self._names = store.cluster.chassis_names
         self._capabilities = nb.capabilities
-        self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
+        self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised, self.recheck_gateways)
         self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
-        self._scheduler = GatewayPlacement(store, gateways, events, realisation.prompt)
+        self._scheduler = GatewayPlacement(store, gateways, events, realisation.prompt, self._planned_move.cut_short)
         self._checked_s = self._bfd_written_s = -math.inf
         self._work = Worklist()
         self._recheck = False
@@ -177,8 +177,6 @@ class Reconciler:
         self._woken.clear()
 
     async def _turn(self) -> None:
-        if self._scheduler.orders.waiting:
-            await self._planned_move.wait_finished()
         if not self._leadership.is_leader:
             self._step_down()
             self.problems.forget()
@@ -217,7 +215,8 @@ class Reconciler:
         scheduler = self._scheduler
         held = await self._connection_copy.held_ports(scheduler.orders.waiting.values())
         held |= scheduler.ports_awaiting_sessions()
-        moves = scheduler.begin_moves(held)
+        is_next_due = scheduler.orders.waiting and self._planned_move.can_begin()
+        moves = scheduler.begin_moves(held) if is_next_due else ()
         later = scheduler.waiting_routers()
         taken = self._work.take(self._store.inventory)
         batch = taken.without(later)
@@ -225,8 +224,7 @@ class Reconciler:
         self._held_back = changed & later
         revision = None if self._held_back else self._store.revision
         self._work.again(later)
-        if moves and scheduler.orders.waiting:
-            self._woken.set()
+
         is_due = batch.owners or scheduler.pending_edits() or missing_options(self._nb.replica, self._bfd())
         if not is_due and revision == self._leadership.committed_revision:
             return

@@ -12,7 +12,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import partial
 
 from ovenbird.host.chassis.forwarding import Forwarding
@@ -21,6 +21,7 @@ from ovenbird.host.chassis.ovn_controller.assumptions import Assumptions
 from ovenbird.host.chassis.ovn_controller.flows import FlowWatch
 from ovenbird.host.chassis.ovn_controller.start import ControllerStart
 from ovenbird.host.chassis.pause_exception import suspend_pause_without_switch
+from ovenbird.host.chassis.ports import SwitchPorts
 from ovenbird.host.chassis.startup_gate import StartupGate
 from ovenbird.host.host_network import networkd
 from ovenbird.host.host_network.host_addresses import HostAddresses
@@ -32,16 +33,14 @@ from ovenbird.host.switch.database import (
     bfd_interfaces,
     commit,
     is_settled,
-    localnet_ports,
     root_row,
     view_of,
-    workload_interfaces,
 )
 from ovenbird.host.switch.datapath import accept_small_fragments, choose_datapath, remember_datapath
 from ovenbird.host.switch.link import give_to_userspace, has_interface, interface_indexes
 from ovenbird.host.switch.rebuilt import has_sb_global
 from ovenbird.host.switch.underlay import announce_address, interfaces_with_address
-from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster, Database, Host, Role
+from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Timeout
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import NOT_KNOWN
@@ -49,10 +48,8 @@ from ovenbird.model.reports.facts import BfdReport
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.chassis.switch import (
     Datapath,
-    WantedPort,
     creates_link,
     describe_steps,
-    localnet_patch,
     managed_bridges,
     plan_switch,
 )
@@ -104,8 +101,7 @@ class Chassis:
         self.name = host.chassis_name
         self.addresses = addresses
         self.forwarding = Forwarding(_other_gateways(cluster, host))
-        self._attached: dict[str, WantedPort] = {}
-        self._absent: set[str] = set()
+        self.ports = SwitchPorts(lambda: self.replica, self._request_reconcile)
         self._uplinks: dict[str, int] = {}
         """Uplink -> its interface index when it was last configured."""
         self._southbound = ""
@@ -226,33 +222,6 @@ class Chassis:
             found[one.chassis] = found.get(one.chassis) or one.is_up
         self.forwarding.observe(sessions=found if self.replica is not None and self.replica.synced else None)
 
-    def logical_ports(self) -> set[str]:
-        """Return the logical ports that this host forwards for: workload ports and localnet ports."""
-        return {*filter(None, self.workloads()), *self.localnet_ports()}
-
-    def localnet_ports(self) -> set[str]:
-        """Return the localnet ports that ovn-controller has connected to this host's bridges."""
-        return set(localnet_ports(self.replica) if self.replica is not None else ())
-
-    def workloads(self) -> Mapping[str, str]:
-        """Return the logical ports that are plugged in on this host, each with its interface name."""
-        return workload_interfaces(self.replica) if self.replica is not None else {}
-
-    def port_number(self, interface: str) -> int:
-        """Return an interface's OpenFlow port number, or 0 if it has none yet."""
-        rows = self.replica.table("Interface").values() if self.replica is not None else ()
-        number = next((row["ofport"] for row in rows if row["name"] == interface), None)
-        return number if isinstance(number, int) and 0 < number < 0xFF00 else 0
-
-    def port_mac(self, interface: str) -> str:
-        """Return an interface's own MAC address, or "" if it has none yet."""
-        rows = self.replica.table("Interface").values() if self.replica is not None else ()
-        return next((row["mac_in_use"] or "" for row in rows if row["name"] == interface), "")
-
-    def patch_number(self, localnet: str) -> int:
-        """Return the OpenFlow port number of a localnet port's patch on the provider bridge, or 0 if it has none."""
-        return self.port_number(localnet_patch(localnet))
-
     async def run_database(self) -> None:
         """Keep the ovsdb-server for conf.db running, and able to write on a full disk."""
         await first_of(self._database.run(), supervise_task("conf-db-reserve", self._keep_reserve))
@@ -340,35 +309,11 @@ class Chassis:
         """Yield the interfaces that are ports. It is lazy, because that reads files and is rarely needed."""
         yield from self.addresses.ports
         yield from self.bond_members()
-        yield from (port.name for port in self._attached.values())
+        yield from (port.name for port in self.ports.attached.values())
 
     def bond_members(self) -> list[str]:
         """Return the members of the uplinks that are Open vSwitch bonds."""
         return [name for uplink in self._host.uplinks.values() for name in self.bonds.in_switch.get(uplink, ())]
-
-    def attach(self, port: WantedPort) -> None:
-        """Request a workload's port on br-int."""
-        self._absent.discard(port.mark)
-        if self._attached.get(port.mark) != port:
-            self._attached[port.mark] = port
-            self._request_reconcile()
-
-    def attached_mtu(self, interface: str) -> int:
-        """Return the MTU that an Attachment's interface should have; 0 for any other interface."""
-        return next((port.mtu for port in self._attached.values() if port.name == interface), 0)
-
-    def has_port(self, port: WantedPort) -> bool:
-        """Return whether the Open vSwitch database has a workload's port on br-int."""
-        bridge = view_of(self.replica).bridges.get(INTEGRATION_BRIDGE) if self.replica is not None else None
-        there = bridge.ports.get(port.name) if bridge else None
-        return there is not None and there.mark == port.mark
-
-    def detach(self, mark: str) -> None:
-        """Request the removal of the port with this ownership tag."""
-        self._attached.pop(mark, None)
-        if mark not in self._absent:
-            self._absent.add(mark)
-            self._request_reconcile()
 
     def use_southbound(self, remote: str) -> None:
         """Point ovn-controller to this SB remote; "" selects the SB members."""
@@ -395,7 +340,8 @@ class Chassis:
             requested, self._requested = self._requested or not self.settled.is_set(), False
             began = time.monotonic()
             view = view_of(replica)
-            wanted = self.addresses.wanted_switch(view, tuple(self._attached.values()), self._absent, self._southbound)
+            attached = tuple(self.ports.attached.values())
+            wanted = self.addresses.wanted_switch(view, attached, self.ports.absent, self._southbound)
             steps = plan_switch(wanted, view)
             if steps and repair_pause.is_active and self._configured.is_set():
                 await repair_pause.wait_until_over()

@@ -60,8 +60,8 @@ class SwitchDrops:
     def _read_log(self) -> None:
         if found := _LIMIT.findall(self._log.appended()):
             limit, bridge, number = found[-1]
-            ports = self._chassis.workloads().items() if bridge == INTEGRATION_BRIDGE else ()
-            sender = next((port for port, name in ports if str(self._chassis.port_number(name)) == number), "")
+            ports = self._chassis.ports.workloads().items() if bridge == INTEGRATION_BRIDGE else ()
+            sender = next((port for port, name in ports if str(self._chassis.ports.number(name)) == number), "")
             self._note(limit, f" from {sender}" if sender else "")
 
     async def _read_counters(self) -> None:

@@ -81,7 +81,7 @@ class AclSweep:
             await asyncio.sleep(RETRY_S)
 
     async def _sweep(self) -> None:
-        if not (plugged := self._chassis.workloads()) or Feature.ACL_SWEEP in self._chassis.assumptions.off:
+        if not (plugged := self._chassis.ports.workloads()) or Feature.ACL_SWEEP in self._chassis.assumptions.off:
             return
         bindings = await self._bindings_of(frozenset(plugged))
         zones = self._conntrack.zones()
@@ -95,7 +95,7 @@ class AclSweep:
         hairpins = await self._hairpins({zones[name] for name in addresses})
         passes: dict[int, _PortPass] = {}
         for name, own in addresses.items():
-            if zones[name] in hairpins and (number := self._chassis.port_number(plugged[name])):
+            if zones[name] in hairpins and (number := self._chassis.ports.number(plugged[name])):
                 port = local_port(await self._conntrack.trace(arrival_at(number)), zones[name], own)
                 if port is not None and (tables := await self._acl_tables(port)):
                     passes[port.zone] = _PortPass(name, port, tables, hairpins[port.zone])

@@ -149,7 +149,7 @@ class ReflectionGuard:
         common = f"add cookie={COOKIE},priority=62000,hard_timeout={SILENT_S:.0f},dl_src={own_mac}"
         flows = [
             f"{common},in_port={port},{protocol},actions=drop"
-            for port in filter(None, map(self._chassis.port_number, members))
+            for port in filter(None, map(self._chassis.ports.number, members))
             for protocol in ("arp", "icmp6")
         ]
         await try_flows(self._layout, {self._bridge: flows}, NOT_FILTERED)

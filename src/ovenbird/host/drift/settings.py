@@ -100,7 +100,7 @@ class SettingsWatch:
         self._first = first_states
 
     def _is_declared(self, change: Change) -> bool:
-        return change.column == "mtu" and self._chassis.attached_mtu(change.row) == change.now
+        return change.column == "mtu" and self._chassis.ports.attached_mtu(change.row) == change.now
 
     def _rows(self, replica: Replica) -> Iterator[tuple[str, Row, str]]:
         """Yield each row with its table, and with the UUID of its interface if it has one."""

@@ -253,9 +253,9 @@ class Attachments:
     async def _why_not_in_switch(self, workload: Workload) -> str:
         """Request the workload's port and wait briefly for Open vSwitch; return why it is missing, or ""."""
         port = workload.switch_port()
-        self._chassis.attach(port)
+        self._chassis.ports.attach(port)
         async for _ in async_attempts(SWITCH_S, POLL_S):
-            if there := self._chassis.has_port(port):
+            if there := self._chassis.ports.has(port):
                 break
         if not there or self._chassis.replica is None:
             return NOT_IN_SWITCH
@@ -295,7 +295,7 @@ class Attachments:
             await asyncio.wait([task])
         self._failing_since_s.pop(port, None)
         made = self._record.made.get(port)
-        self._chassis.detach(namespace.mark_of(port))
+        self._chassis.ports.detach(namespace.mark_of(port))
         if made and made["type"] == "namespace":
             await namespace.remove_namespace(port, made["interface"])
         elif made:

@@ -75,7 +75,7 @@ class ConntrackUsage:
 
     async def _owners(self) -> tuple[dict[int, Key], bool]:
         """Return the port or router of each zone, and whether all are known."""
-        zones, ports = self._conntrack.zones(), self._chassis.workloads()
+        zones, ports = self._conntrack.zones(), self._chassis.ports.workloads()
         datapaths = datapaths_with_zones(zones)
         if datapaths - self._routers.keys() and self._southbound.connected:
             with suppress(OvsdbError):

@@ -52,7 +52,7 @@ class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
         peers = order.tunnels.get(self._node, ()) if SMALL_BYTES < order.underlay_mtu <= MAX_BYTES else ()
         if not own and not awaited and not peers:
             return None
-        exchange = Exchange(order.id, self._chassis.workloads(), own, awaited)
+        exchange = Exchange(order.id, self._chassis.ports.workloads(), own, awaited)
         try:
             if peers:
                 faults = await check_tunnels(self._chassis, self._layout, peers, order.underlay_mtu)
@@ -68,7 +68,7 @@ class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
             exchange.listen(stack)
             async with Connection(self._bridge) as bridge:
                 for attempt in range(TRIES):
-                    frames = [(self._chassis.port_number(name), frame) for name, frame in exchange.frames()]
+                    frames = [(self._chassis.ports.number(name), frame) for name, frame in exchange.frames()]
                     if frames:
                         await bridge.send(frames, THROUGH_TABLES)
                     until_s = (

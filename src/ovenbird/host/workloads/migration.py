@@ -75,7 +75,7 @@ async def _probe_virtual_ips(port: str, chassis: Chassis, conntrack: Conntrack, 
     txn = Transaction()
     txn.select("Port_Binding", where=[("type", "==", "virtual")], columns=["options", "virtual_parent"])
     addresses = released_virtual_ips((await southbound.transact(txn)).rows(0), port)
-    if number := chassis.port_number(chassis.workloads().get(port, "")):
+    if number := chassis.ports.number(chassis.ports.workloads().get(port, "")):
         frames = (request(Target(address), _PROBER) for address in addresses)
         await conntrack.send([(PACKET_OUT, packet_out(CONTROLLER, frame, number)) for frame in frames])
 
@@ -155,7 +155,7 @@ class MigrationCopier:
                 replica.set_where(_where(name, own, peers))
                 incoming = {port for port, each in self._migrations.items() if each.destination == self._host}
                 self._follow(replica)
-                for port in (incoming - self._migrations.keys()) & self._chassis.workloads().keys():
+                for port in (incoming - self._migrations.keys()) & self._chassis.ports.workloads().keys():
                     group.create_task(complete_arrival(port, self._chassis, self._conntrack, self._southbound))
                 if self._readers and (serving is None or serving.done()):
                     serving = group.create_task(self._listen())
@@ -187,7 +187,7 @@ class MigrationCopier:
 
     def _zone(self, port: str) -> int:
         """Return the zone of a port that is plugged in, or 0."""
-        return self._conntrack.zones().get(port, 0) if port in self._chassis.workloads() else 0
+        return self._conntrack.zones().get(port, 0) if port in self._chassis.ports.workloads() else 0
 
     async def _hosts(self, names: Collection[str]) -> list[Host]:
         """Return those of some hosts that exist. A compute host's configuration may lack other compute hosts."""

@@ -56,7 +56,9 @@ class NewOwners:
                 group.create_task(work)
 
     def _where(self) -> dict[str, list[Condition]]:
-        return {"Port_Binding": [("logical_port", "==", name) for name in ("", *sorted(self._chassis.workloads()))]}
+        return {
+            "Port_Binding": [("logical_port", "==", name) for name in ("", *sorted(self._chassis.ports.workloads()))]
+        }
 
     async def _follow_switch(self, bindings: Replica) -> None:
         while True:
@@ -72,8 +74,8 @@ class NewOwners:
                 await self._conntrack.send(list(self._messages(new)))
 
     def _messages(self, new: Collection[Ownership]) -> Iterator[Message]:
-        interfaces = self._chassis.workloads()
-        numbers = {port: self._chassis.port_number(interfaces.get(port, "")) for port in {one.port for one in new}}
+        interfaces = self._chassis.ports.workloads()
+        numbers = {port: self._chassis.ports.number(interfaces.get(port, "")) for port in {one.port for one in new}}
         for one in new:
             if number := numbers[one.port]:
                 frame = request(Target(one.address), bytes.fromhex(one.mac.replace(":", "")), sender=one.address)

@@ -60,7 +60,7 @@ class WorkloadHops:
         try:
             while True:
                 replica = self._chassis.replica
-                local = self._chassis.workloads() if replica is not None and replica.synced else local
+                local = self._chassis.ports.workloads() if replica is not None and replica.synced else local
                 if not self._is_known or local != self._local:
                     with suppress(OvsdbError):  # while the database is unreachable, keep the current targets
                         await self._select_targets(local)

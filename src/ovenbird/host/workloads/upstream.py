@@ -53,7 +53,7 @@ class UpstreamProber:
                 probes.close()
 
     async def _probe(self) -> None:
-        ports, found = self._chassis.logical_ports(), dict[str, CheckResult]()
+        ports, found = self._chassis.ports.logical(), dict[str, CheckResult]()
         connected = {name for port in ports if localnet_port(name := port.rpartition("_")[0]) == port}
         with suppress(OvsdbError):  # while the database is unreachable, probe the networks that are known
             await self._networks.read({Key("ExternalNetwork", name) for name in connected}, RETRY_S)

@@ -14,19 +14,22 @@ from ovenbird.model.reports import facts
 from ovenbird.plan.gateways.health import partition, readiness, sessions
 from ovenbird.plan.gateways.health.assessment import RECHECK_S, SLOW_RECHECK_S, Assessment, assess
 from ovenbird.plan.gateways.health.checks import Measurements
+from ovenbird.plan.gateways.health.cuts import out_of_groups
 from ovenbird.plan.gateways.health.partition import Pair, Partition, PartitionState, chassis_states
 from ovenbird.plan.gateways.health.readiness import ReadinessState
 from ovenbird.plan.gateways.health.sessions import Sessions
 from ovenbird.plan.gateways.hysteresis import HoldDown
-from ovenbird.plan.gateways.order import orders
+from ovenbird.plan.gateways.order import followers, orders
+from ovenbird.plan.gateways.order.followers import Confirmations, Followers
 from ovenbird.plan.gateways.order.members import conditions_of
 from ovenbird.plan.gateways.order.orders import Orders, Promotion
 from ovenbird.plan.gateways.routes import ecmp
 from ovenbird.plan.gateways.routes.ecmp import HopKey, HopStatus
-from ovenbird.plan.gateways.snapshot import Snapshot, workload_hop_state
+from ovenbird.plan.gateways.snapshot import Snapshot, current_facts, workload_hop_state
 from ovenbird.plan.objects.rows import Placement
 
 CONFIRM_EVERY_S = 1.0
+"""The shortest interval between two increments of nb_cfg. Each costs ovn-northd a recompute, and each host a write."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +42,7 @@ class State:
     assessment: Assessment = field(default_factory=Assessment)
     pairs: PartitionState = field(default_factory=PartitionState)
     next_hops: Mapping[HopKey, HopStatus] = field(default_factory=dict)
+    confirmations: Confirmations = field(default_factory=Confirmations)
     confirmation_s: float = -math.inf
     """When all chassis were last asked to confirm nb_cfg."""
 
@@ -87,7 +91,7 @@ class Decision:
     promotions: tuple[Promotion, ...]
     events: tuple[Event, ...]
     needs_confirmation: bool
-    """Whether nb_cfg must be incremented, to find out if a silent gateway is dead."""
+    """Whether nb_cfg must be incremented, to find out if a silent gateway is dead or if hosts follow."""
 
 
 def take_over(before: State, in_nb: Placement, watched: frozenset[Pair], now_s: float) -> State:
@@ -113,7 +117,9 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     gateways = replace(gateways, dead=gateways.dead - bfd.doubted, doubted=bfd.doubted)
     assessment = assess(before.assessment, snapshot, gateways, before.orders.placement.preferred, now_s)
 
-    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead))
+    lost = {pair.lost for pair in before.pairs.partitions.values()}
+    returned = out_of_groups(lost, current_facts(snapshot.reports)) if any(lost) else frozenset()
+    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead), returned)
     pairs = partition.evaluate(
         chassis,
         before.pairs,
@@ -124,10 +130,13 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
         failing=assessment.failing,
         cuts=[frozenset(link) for link in assessment.losses.cuts.confirmed],
     )
-    needs_confirmation = now_s - before.confirmation_s >= CONFIRM_EVERY_S and partition.needs_confirmation(chassis)
 
     conditions = conditions_of(snapshot, gateways, assessment, pairs.partitions)
-    ordered, promotions = orders.advance(before.orders, conditions, now_s)
+    confirmations = followers.observe(before.confirmations, snapshot, now_s)
+    following = Followers(snapshot, confirmations, gateways.dead)
+    ordered, promotions = orders.advance(before.orders, conditions, following, now_s)
+    is_in_doubt = partition.needs_confirmation(chassis) or any(map(following.can_confirm, ordered.awaited))
+    needs_confirmation = is_in_doubt and now_s - before.confirmation_s >= CONFIRM_EVERY_S
 
     reported = _next_hop_states(snapshot, assessment, gateways.dead)
     next_hops = ecmp.evaluate(reported, before.next_hops, now_s, hold_down, snapshot.ports.alternatives)
@@ -140,6 +149,7 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
         assessment=assessment,
         pairs=pairs,
         next_hops=next_hops,
+        confirmations=confirmations,
         confirmation_s=now_s if needs_confirmation else before.confirmation_s,
     )
     events = (

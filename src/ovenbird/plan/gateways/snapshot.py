@@ -69,6 +69,8 @@ class Snapshot:
     """The hosts that have registered in SB; None while SB cannot be read."""
     confirms: Mapping[str, bool]
     """Host -> whether it has confirmed the current nb_cfg. A host is omitted if that is unknown."""
+    confirmed: Mapping[str, int]
+    """Host -> the last nb_cfg that it has confirmed."""
     not_rejoined: frozenset[str]
     """The hosts that have not joined again since SB was restored."""
     active: Mapping[str, str | None]
@@ -124,14 +126,27 @@ def silent_with_tunnel_network(cluster: Cluster, reports: Reports) -> dict[str, 
 
 
 def without_management(snapshot: Snapshot) -> frozenset[str]:
-    """Return the chassis that keep forwarding by the gateway priorities that they last saw."""
+    """Return the chassis that have lost only a management network that is separate from their tunnels."""
     silent = silent_with_tunnel_network(snapshot.cluster, snapshot.reports)
     return frozenset(name for name, answers in silent.items() if answers)
 
 
+def answering_hosts(snapshot: Snapshot) -> frozenset[str]:
+    """Return the chassis without a heartbeat whose switch still answers BFD or tunnel probes."""
+    reporting = {name for name, report in snapshot.reports.items() if report.has_heartbeat}
+    silent = {host.name for host in snapshot.cluster.hosts if host.is_chassis} - reporting
+    if not silent:
+        return frozenset()
+    reports = current_facts(snapshot.reports)
+    tunnels = {name: facts.tunnels for name, facts in reports.items()}
+    seen = {peer for facts in reports.values() for peer, is_up in facts.bfd_up.items() if is_up}
+    return frozenset(name for name in silent if name in seen or answers_probes(name, tunnels))
+
+
 def stalled_senders(snapshot: Snapshot) -> dict[str, frozenset[str]]:
-    """Return, by gateway port, the hosts that would keep sending to the old gateway after a move."""
-    cut_off = without_management(snapshot)
+    """Return, by gateway port, the hosts that are known to be unable to follow a move."""
+    # A host whose agent has merely stopped still confirms nb_cfg.
+    cut_off = {name for name in answering_hosts(snapshot) if not snapshot.confirms.get(name)}
     stalled_hosts = set(cut_off)
     for name, report in snapshot.reports.items():
         has_no_controller = report.facts.controller not in (None, CONNECTED)

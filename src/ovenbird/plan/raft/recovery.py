@@ -59,7 +59,7 @@ class DatabaseCopies:
 
 
 def is_conclusive(own: str, gone: Collection[str], seen: Sequence[DatabaseCopies]) -> bool:
-    """Whether another survey would not tell more. An agent restarts a member that cannot win an election."""
+    """Whether another survey would not tell more. A member that does not answer may be restarting."""
     return all(each.is_settled for each in seen) and all(
         member.answers
         for each in seen

@@ -87,10 +87,6 @@ HUNG_USERSPACE_DATABASE = replace(
     ignores_pause=True,
 )
 """That datapath forwards while the server hangs, but not in the second that ovs-vswitchd waits to reconnect."""
-PARTITIONED = Rule(
-    action=Action.RESTART, daemon=_MEMBER, symptom="is a partitioned candidate without pre-vote", after_s=15
-)
-OUTVOTED = Rule(action=Action.RESTART, daemon=_MEMBER, symptom="keeps holding elections that it cannot win")
 JOIN_STUCK = Rule(
     action=Action.RESTART,
     daemon=_MEMBER,
@@ -138,7 +134,7 @@ UNCLAIMED = Rule(
 MISSED_CHANGES = _required(Action.RECOMPUTE, _CONTROLLER, "was paused, or must serve without the only other gateway")
 RULES = (
     *(EXITED, HUNG_AND_BLOCKING, HUNG_SWITCH, HUNG_USERSPACE_DATABASE, HUNG),
-    *(PARTITIONED, OUTVOTED, JOIN_STUCK, LEAVING_LEADER, CANNOT_WRITE, MUST_NOT_VOTE, REWOUND, REJOINS),
+    *(JOIN_STUCK, LEAVING_LEADER, CANNOT_WRITE, MUST_NOT_VOTE, REWOUND, REJOINS),
     *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF),
     *(FLOWS_LOST, FLOWS_CHANGED, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
 )

@@ -260,6 +260,8 @@ FORWARDING: tuple[Drill, ...] = (
         name="gateway-no-flows",
         what="the active gateway loses all flows of br-int",
         steps=once("flows-lost", "gateway-active", hold_s=10),
+        # The flows may be back before the router has moved.
+        expect=Expect(streams=UNHEALTHY, effect=Effect.STREAMS, return_outage_ms=2500.0),
     ),
     _lossy(
         name="gateway-lossy-uplink",

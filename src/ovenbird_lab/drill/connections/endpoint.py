@@ -18,6 +18,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 TOKEN_BYTES = 8
@@ -90,6 +91,10 @@ class Server:
             counts = found.setdefault(each.case, Counter())
             counts.update(connections=1, survived=int(not each.token), rewritten=int(each.is_rewritten))
         return {name: dict(counts) for name, counts in found.items()}
+
+    async def cpu_wait(self) -> float:
+        """Return the seconds for which this process has waited for a CPU (proc_pid_schedstat)."""
+        return int(Path("/proc/self/schedstat").read_text("ascii").split()[1]) / 1e9
 
     async def reset(self) -> dict[str, int]:
         """Reset all TCP connections, and return their number by case."""
@@ -224,7 +229,7 @@ async def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     server = Server()
     commands: dict[str, Callable[..., Any]] = {"listen": server.listen, "open": open_connections, "check": server.check}
-    commands |= {"reset": server.reset, "resets": received_resets}
+    commands |= {"reset": server.reset, "resets": received_resets, "cpu_wait": server.cpu_wait}
     while line := await asyncio.to_thread(sys.stdin.readline):
         arguments = json.loads(line)
         try:

@@ -16,6 +16,8 @@ MIN_AGE_S = {"system": 1.0, "netdev": 5.0}
 """By datapath: continuous replication covers the connections that are older than this."""
 USERSPACE_SHARE = 0.99
 """The share that must survive a power loss with the userspace datapath, whose dumps get rarer as its table grows."""
+MAX_CPU_WAIT_SHARE = 0.5
+"""Beyond this, a connection that does not answer in time may only be slow."""
 SURVIVES_BY_CHANCE = frozenset({"snat-receiving"})
 """Without replication, an acknowledgment that is under way can recreate the translation."""
 SPREAD_BY_ADDRESS = frozenset({"snat-ipv6", "snat-udp-ipv6"})
@@ -35,6 +37,8 @@ class Outcome:
     gateway_ports: int = 1
     resets: Resets | None = None
     """Those that were sent after the last change of a run with replication."""
+    cpu_wait_share: float = 0.0
+    """The part of the time of the count in which a client or server was waiting for a CPU."""
 
     @property
     def share(self) -> float:
@@ -44,6 +48,10 @@ class Outcome:
 
     def failures(self) -> Iterator[str]:
         """Yield the cases that lost connections in spite of replication."""
+        if self.cpu_wait_share <= MAX_CPU_WAIT_SHARE:
+            yield from self._losses()
+
+    def _losses(self) -> Iterator[str]:
         share = USERSPACE_SHARE if (self.event, self.datapath) == (POWER_LOSS, "netdev") else 1
         for name, count in self.cases.items():
             if self.replication != "off" and count.survived < share * count.connections:
@@ -53,6 +61,9 @@ class Outcome:
 
     def doubts(self) -> Iterator[str]:
         """Yield the reasons why the run proves nothing about a case."""
+        if self.cpu_wait_share > MAX_CPU_WAIT_SHARE:
+            waited = f"the drill's clients waited for a CPU {self.cpu_wait_share:.0%} of the time"
+            yield from (f"{loss}, but {waited}" for loss in self._losses())
         may_survive = SURVIVES_BY_CHANCE | SPREAD_BY_ADDRESS if self.gateway_ports > 1 else SURVIVES_BY_CHANCE
         for case in CASES:
             count = self.cases[case.name]
@@ -76,7 +87,9 @@ def run_event(site: Site, event: str, replication: str, *, connections: int, idl
             change()
             took_s = round(time.monotonic() - began_s, 2)
             site.wait_handed_over()
+            waited_s, began_s = [each.cpu_wait_s() for each in endpoints.values()], time.monotonic()
             cases = survivors(endpoints.values())
+            waits_s = (each.cpu_wait_s() - before for each, before in zip(endpoints.values(), waited_s, strict=True))
             return Outcome(
                 event=name,
                 replication=replication,
@@ -84,6 +97,7 @@ def run_event(site: Site, event: str, replication: str, *, connections: int, idl
                 cases=cases,
                 datapath=datapath,
                 gateway_ports=gateway_ports,
+                cpu_wait_share=round(max(waits_s) / (time.monotonic() - began_s), 2),
             )
 
         def cut_power() -> None:

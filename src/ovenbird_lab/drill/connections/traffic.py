@@ -78,6 +78,10 @@ class Endpoint:
             raise Unavailable(f"{what} failed in {self._name}", subject=self._name, evidence=found["error"])
         return found["result"]
 
+    def cpu_wait_s(self) -> float:
+        """Return how long the process has waited for a CPU so far."""
+        return float(self.ask("cpu_wait"))
+
     def close(self) -> None:
         """End the process."""
         with contextlib.suppress(ProcessLookupError):

@@ -45,7 +45,7 @@ async def keep_packet_filter(host: Host, layout: Layout, chassis: Chassis) -> No
 async def _reopen_ports(layout: Layout, chassis: Chassis) -> None:
     """Delete the ports of replaced interfaces, so that the reconciliation adds them again."""
     replaced = set(replaced_interfaces(chassis.interfaces())).difference(chassis.bond_members())
-    for name in filter(chassis.port_number, replaced):
+    for name in filter(chassis.ports.number, replaced):
         if chassis.is_in_service and not repair_pause.is_active:
             _log.warning(PORT_REOPENED, extra={"interface": name})
             await run("ovs-vsctl", f"--db={layout.ovs_socket}", "--if-exists", "del-port", name)

@@ -30,8 +30,8 @@ NOT_PAUSED = "controller.not_paused"
 NOT_RESUMED = "controller.not_resumed"
 PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
-"""The watchdog resumes ovn-controller after this time, so the caller must be done by then."""
-PAUSE_TIMEOUT_S = 0.3
+"""The watchdog resumes ovn-controller as soon as the agent has exited, or has not shown up for this long."""
+PAUSE_TIMEOUT_S = 2.5
 RETRY_S = 0.2
 RESUME_TIMEOUT_S = 2.0
 """How long to retry resuming an ovn-controller that does not respond."""
@@ -64,13 +64,23 @@ async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
         yield False
         return
     watchdog = await _start_watchdog(controller)
+    assert watchdog.stdin is not None
+    feeding = asyncio.create_task(_feed(watchdog.stdin))
     try:
         yield await _pause(controller)
     finally:
+        feeding.cancel()
         if await resume(controller):
             with suppress(ProcessLookupError):
                 os.killpg(watchdog.pid, signal.SIGKILL)
+        watchdog.stdin.close()
         await watchdog.wait()
+
+
+async def _feed(watchdog: asyncio.StreamWriter) -> None:
+    while not watchdog.is_closing():
+        await asyncio.sleep(WATCHDOG_S / 5)
+        watchdog.write(b"\n")
 
 
 async def resume(controller: DaemonSpec) -> bool:
@@ -108,12 +118,12 @@ async def _pause(controller: DaemonSpec) -> bool:
 
 
 async def _start_watchdog(controller: DaemonSpec) -> asyncio.subprocess.Process:
-    """Start a process that resumes ovn-controller if this agent dies first."""
+    """Start a process that resumes ovn-controller if this agent dies or hangs."""
     running = daemon.find(controller)
     control = controller.control.replace("{pid}", str(running.pid) if running else "none")
     appctl = "ovs-appctl --timeout=5 --target"
-    script = f'sleep {WATCHDOG_S}; {appctl} "$0" {RESUME}; {appctl} "$0" {RECOMPUTE}'
-    quiet = asyncio.subprocess.DEVNULL
+    script = f'while read -r -t {WATCHDOG_S}; do :; done; {appctl} "$0" {RESUME}; {appctl} "$0" {RECOMPUTE}'
+    pipe, quiet = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
     return await asyncio.create_subprocess_exec(
-        "sh", "-c", script, control, stdin=quiet, stdout=quiet, stderr=quiet, start_new_session=True
+        "bash", "-c", script, control, stdin=pipe, stdout=quiet, stderr=quiet, start_new_session=True
     )

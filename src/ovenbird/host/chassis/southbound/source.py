@@ -140,7 +140,7 @@ class Southbound:
         self._connected_s = time.monotonic()
         """When a compute host last had a member."""
         self._has_reported_no_flows = False
-        self._rebuilt = RebuiltSouthbound(chassis.logical_ports)
+        self._rebuilt = RebuiltSouthbound(chassis.ports.logical)
         self._news = chassis.news
         self._relay = DaemonSupervisor(relay_spec(cluster, layout), before_renewal=self._save_relay)
         self._relay_remote = f"unix:{layout.southbound_relay}.sock"

@@ -100,7 +100,7 @@ class VlanChecks:
                 uplink.close()
 
     def _tick(self, replica: Replica) -> dict[str, bool]:
-        found, localnets = dict[str, bool](), self._chassis.localnet_ports()
+        found, localnets = dict[str, bool](), self._chassis.ports.localnets()
         replica.set_where(_where(localnets))
         rows = [
             row for row in replica.table("Port_Binding").values() if row["tag"] and row["logical_port"] in localnets

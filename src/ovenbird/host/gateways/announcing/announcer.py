@@ -126,7 +126,7 @@ class Announcer:
         """Return the bridge port at which a frame from each address may be injected now, or 0 if it is not served."""
         is_current, decision = await self._are_flows_current(), self._forwarding.decision
         return [
-            self._chassis.patch_number(address.localnet)
+            self._chassis.ports.patch_number(address.localnet)
             if is_current and address in decision.answering and address not in decision.rules.suppressed
             else 0
             for address in addresses
@@ -256,7 +256,8 @@ class Announcer:
                     served = self._follow_decision() if await self._are_flows_current() else frozenset()
                 macs = {(address.localnet, address.mac) for address in served}
                 ports = {
-                    localnet: self._chassis.patch_number(localnet) for localnet in {localnet for localnet, _ in macs}
+                    localnet: self._chassis.ports.patch_number(localnet)
+                    for localnet in {localnet for localnet, _ in macs}
                 }
                 batch = [
                     (ports[address.localnet], data)

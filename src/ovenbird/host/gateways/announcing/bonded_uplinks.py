@@ -84,7 +84,7 @@ class BondedUplinks:
         while True:
             self._changed.clear()
             decision, now_s = forwarding.decision, time.monotonic()
-            bindings.set_where(_where(self._chassis.workloads()))
+            bindings.set_where(_where(self._chassis.ports.workloads()))
             if self._chassis.bonds.in_switch:
                 routers = {address.mac for address in forwarding.seen.known}
                 with suppress(*_UNAVAILABLE):  # the next round retries
@@ -107,7 +107,7 @@ class BondedUplinks:
         for interface in self._interfaces():
             served |= macs_in(interface["mac_in_use"] or "", interface["external_ids"].get("attached-mac", ""))
         # Not every hypervisor sets attached-mac. Without SB, the rows are as last known.
-        plugged = self._chassis.workloads()
+        plugged = self._chassis.ports.workloads()
         for binding in self._bindings.table("Port_Binding").values() if self._bindings is not None else ():
             if (binding["parent_port"] or binding["logical_port"]) in plugged:
                 served |= macs_in(*binding["mac"], *binding["port_security"])
@@ -119,7 +119,7 @@ class BondedUplinks:
         table = await daemon.appctl(
             self._chassis.vswitchd_spec, "fdb/show", self._host.bridge(physnet), timeout_s=POLL_S
         )
-        return learned_locally(table, set(map(self._chassis.port_number, members)))
+        return learned_locally(table, set(map(self._chassis.ports.number, members)))
 
     async def _to_announce(self, physnet: str) -> set[tuple[int, str]]:
         """Return the VLANs and MAC addresses to announce. The bridge supplies only the VLANs of what is served."""

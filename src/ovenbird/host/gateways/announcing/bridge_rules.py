@@ -34,11 +34,7 @@ from ovenbird.process.command import run
 BLOCKED, MUTED, SUPPRESSED, STEERED = "0x6f766973", "0x6f76696d", "0x6f766f75", "0x6f766969"
 """One cookie for each kind of rule."""
 LIFETIME_S = 5
-"""Longer than a move's pause (`plan.gateway_host.forwarding.planned_move`).
-
-That is harmless: br-int drops steered traffic for routers that have left. The other rules are renewed before they
-expire.
-"""
+"""Rules are renewed before they expire. Steering is left to expire: br-int drops traffic for routers that have left."""
 SUPPRESS_S = 3
 """The lifetime of a suppression rule. If the agent dies, a router that stays here goes unannounced for this long."""
 RENEW_S = 1.5
@@ -82,7 +78,7 @@ class BridgeRules:
             has_drops = self._applied.is_blocked or self._applied.muted or self._is_blocked or self._matches
             await forwarding.until(
                 lambda decision: decision.rules != self._applied or forwarding.seen.known is not self._known,
-                POLL_S if has_drops or self._applied.suppressed else None,
+                POLL_S if has_drops or self._applied.suppressed or self._applied.steered else None,
             )
 
     async def apply(self) -> None:
@@ -94,7 +90,9 @@ class BridgeRules:
                 await self._drop(wanted)
             except OvenbirdError as error:
                 _log.error(BLOCK_FAILED, extra={"error": str(error)})
-            await self._steer_inbound(wanted.steered - before.steered)
+            soon_s = time.monotonic() + LIFETIME_S / 2
+            lasting = {one for one in before.steered if self._steered.get(one, 0.0) > soon_s}
+            await self._steer_inbound(wanted.steered - lasting)
             await self._stop_steering()
             await self._delete(SUPPRESSED, "dl_src", before.suppressed - wanted.suppressed, SUPPRESS_FAILED)
             await self._suppress_learning(wanted.suppressed, before.suppressed)
@@ -134,8 +132,8 @@ class BridgeRules:
         """Send inbound traffic for these addresses to OVN for `LIFETIME_S`, regardless of MAC learning."""
         by_bridge: dict[str, set[str]] = {}
         for one in addresses:
-            uplinks = filter(None, map(self._chassis.port_number, self._chassis.bonds.members(one.physnet)))
-            patch = self._chassis.patch_number(one.localnet)
+            uplinks = filter(None, map(self._chassis.ports.number, self._chassis.bonds.members(one.physnet)))
+            patch = self._chassis.ports.patch_number(one.localnet)
             for uplink in uplinks if patch else ():
                 match = f"cookie={STEERED},priority=64000,hard_timeout={LIFETIME_S},in_port={uplink},dl_dst={one.mac}"
                 by_bridge.setdefault(self._host.bridge(one.physnet), set()).add(f"add {match},actions=output:{patch}")
@@ -162,8 +160,8 @@ class BridgeRules:
 
     def _suppression_flows(self, one: Announcement) -> Iterator[str]:
         uplink = next(iter(self._chassis.bonds.members(one.physnet)), "")
-        out, patch = self._chassis.port_number(uplink), self._chassis.patch_number(one.localnet)
-        own = self._chassis.port_mac(uplink)
+        out, patch = self._chassis.ports.number(uplink), self._chassis.ports.patch_number(one.localnet)
+        own = self._chassis.ports.mac(uplink)
         if out and patch and own:
             match = f"cookie={SUPPRESSED},hard_timeout={SUPPRESS_S},in_port={patch},dl_src={one.mac}"
             protocol = "icmp6,icmp_type=136" if ":" in one.address else "arp"  # neighbor advertisement, or ARP
@@ -173,7 +171,7 @@ class BridgeRules:
     def _from_routers(self, addresses: Iterable[Announcement]) -> dict[str, set[str]]:
         found: dict[str, set[str]] = {}
         for one in addresses:
-            if patch := self._chassis.patch_number(one.localnet):
+            if patch := self._chassis.ports.patch_number(one.localnet):
                 found.setdefault(self._host.bridge(one.physnet), set()).add(f"in_port={patch},dl_src={one.mac}")
         return found
 

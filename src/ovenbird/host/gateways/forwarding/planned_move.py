@@ -10,7 +10,7 @@ from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.model.cluster import Host
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
-from ovenbird.process.tasks import first_of, run_together
+from ovenbird.process.tasks import run_together
 
 if TYPE_CHECKING:
     from ovenbird.host.gateways.announcing.announcer import Announcer
@@ -31,7 +31,9 @@ class MoveRequests:
         self._client = client
         self._announcer = announcer
         self._row = ""
-        self._silenced = asyncio.Event()
+        self._due: set[str] = set()
+        """The columns of `_row` that the controller waits for."""
+        self._changed = asyncio.Event()
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -39,6 +41,7 @@ class MoveRequests:
 
     async def _watch(self) -> None:
         others, suppressed, senders = set[str](), set[str](), 0
+        held, renewals = set[str](), 0
         earlier: set[str] | None = None
         # Only a gateway acts on the pauses of other hosts.
         where = {"Handover": [("gateway", "==", self._name)]} if self._announcer is None else None
@@ -57,29 +60,29 @@ class MoveRequests:
                 ours = ((rows[uuid]["request"], uuid) for uuid in rows.keys() - others - earlier)
                 own, self._row = max(ours, default=(0, ""))
                 silence = frozenset(rows[self._row]["silence"] if own and knows else ())
-                self._forwarding.observe(requests=Requests(own=own, silence=silence, senders=senders))
-                (self._silenced.set if silence else self._silenced.clear)()
+                held_before, held = held, {uuid for uuid, row in rows.items() if row["held"]}
+                renewals += any(uuid in rows for uuid in held_before - held)
+                self._forwarding.observe(
+                    requests=Requests(own=own, silence=silence, senders=senders, renewals=renewals)
+                )
+                wanted = ("held", "silent") if silence else ("held",)
+                self._due = {column for column in wanted if own and not rows[self._row][column]}
+                self._changed.set()
 
     async def _acknowledge(self) -> None:
         while True:
-            await self._forwarding.until(lambda decision: decision.is_handing_over)
-            await self._acknowledge_row(self._row)
+            await self._changed.wait()
+            await self._forwarding.until(lambda decision: decision.has_answered_move)
+            self._changed.clear()
+            row, columns, self._due = self._row, self._due, set()
+            if columns:
+                await self._write(row, columns)
 
-    async def _acknowledge_row(self, row: str) -> None:
-        async def ended() -> None:
-            await self._forwarding.until(lambda decision: not decision.is_handing_over or self._row != row)
-
-        await self._write(row, "held")
-        await first_of(self._silenced.wait(), ended())
-        if self._forwarding.decision.is_handing_over and self._row == row:
-            await self._write(row, "silent")
-        await ended()
-
-    async def _write(self, row: str, column: str) -> None:
+    async def _write(self, row: str, columns: set[str]) -> None:
         if self._announcer is not None:
             await self._announcer.rules.apply()
-        txn = Transaction(f"ovenbird agent: {column}")
-        txn.update("Handover", {column: True}, uuid=row)
+        txn = Transaction(f"ovenbird agent: {' and '.join(sorted(columns))}")
+        txn.update("Handover", dict.fromkeys(columns, True), uuid=row)
         try:
             await self._client.transact(txn, timeout_s=WRITE_S)
         except OvsdbError as error:

@@ -54,7 +54,7 @@ def _with_details(seen: Uplinks, chassis: Chassis, rows: SouthboundRows, announc
     return replace(
         seen,
         duties=frozenset(duties),
-        is_needed=bool(chassis.workloads()) or repair_pause.is_active,
+        is_needed=bool(chassis.ports.workloads()) or repair_pause.is_active,
         bound=rows.bound_to(chassis.name),
         heard=frozenset(session.chassis for session in chassis.bfd_sessions() if session.state in ("init", "up")),
         first_for=first_for if rows.is_current else None,

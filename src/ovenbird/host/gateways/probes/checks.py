@@ -11,13 +11,14 @@ import logging
 import random
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.gateways.probes.declared_networks import DeclaredNetworks, Spec
 from ovenbird.host.gateways.probes.peers import Peers
 from ovenbird.host.gateways.probes.uplink_probes import UplinkProbes
 from ovenbird.host.switch.uplinks import bridge_port
@@ -26,8 +27,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.model.reports.loss import LossReport
-from ovenbird.model.untrusted_json import read_object
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.ovsdb import Client
 from ovenbird.plan.chassis.switch import routed_mac
 from ovenbird.plan.gateway_host.announcing.confirmation import Upstream
 from ovenbird.plan.gateway_host.forwarding.decision import can_take_over
@@ -57,7 +57,6 @@ SETTLE_S = 5.0
 START_S = 20.0
 """How long the first ovn-controller may take to start. Meanwhile, the startup gate keeps routers off this gateway."""
 STARTING = CheckResult(State.UNKNOWN, "it has not been started yet")
-NETWORKS = {"Object": ("kind", "name", "spec")}
 
 _log = logging.getLogger(__name__)
 
@@ -70,7 +69,7 @@ class GatewayHealthChecks:
         self._host = host
         self._bird = bird
         self._chassis = chassis
-        self._client = client
+        self._networks = DeclaredNetworks(client, layout.next_hops, self._set_networks)
         self._daemons = {
             OVS_VSWITCHD: detector_of(chassis.vswitchd_spec),
             OVN_CONTROLLER: detector_of(chassis.controller_spec),
@@ -164,7 +163,7 @@ class GatewayHealthChecks:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_uplinks())
                 group.create_task(self.peers.run())
-                group.create_task(self._watch_networks())
+                group.create_task(self._networks.run())
                 group.create_task(self._watch_vswitchd_loop())
                 for name in self._daemons:
                     group.create_task(self._watch_daemon(name))
@@ -222,7 +221,10 @@ class GatewayHealthChecks:
 
     def _note_physnet(self, physnet: str, port: str, found: dict[str, CheckResult]) -> None:
         found[BRIDGE] = bridge_port(self._chassis.replica, self._host, physnet, port)
-        self.connected[physnet] = is_connected(found)
+        probes = self.uplinks.get(physnet)
+        has_unanswered = any(result.unanswered_probes for result in found.values())
+        elsewhere = probes.prober.answering_others() if probes and has_unanswered else ()
+        self.connected[physnet] = is_connected(found, elsewhere)
         for name, finding in found.items():
             self._note(physnet, name, finding)
 
@@ -264,30 +266,19 @@ class GatewayHealthChecks:
             if await daemon.is_responsive(self._chassis.vswitchd_spec):
                 self._vswitchd_alive_s = sent_s
 
-    async def _watch_networks(self) -> None:
-        """Keep the probed next hops in sync with the desired state. While that is unreadable, keep the last set."""
-        where = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Router")]}
-        async with Replica(self._client, NETWORKS, where=where) as replica:
-            async for _ in replica.changes():
-                rows = [
-                    (row["kind"], row["name"], read_object(row["spec"])) for row in replica.table("Object").values()
-                ]
-                routers = [spec for kind, _, spec in rows if kind == "Router" and spec.get("routes")]
-                externals = {name: spec for kind, name, spec in rows if kind == "ExternalNetwork"}
-                self._set_ip_targets(externals)
-                self._set_routed_neighbors(externals)
-                for physnet, probes in self.uplinks.items():
-                    networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
-                    hops = hops_to_probe(networks, routers)
-                    probes.set_hops(hops, shared_vias(routers))
-                    for key in [
-                        key for key in self._found if key[0] == physnet and key[1].startswith((NEXT_HOP, ROUTE))
-                    ]:
-                        if key[1] not in hops:
-                            del self._found[key]
-                            self._chassis.news.set()
+    def _set_networks(self, networks: Mapping[str, Spec], routers: Sequence[Spec]) -> None:
+        self._set_ip_targets(networks)
+        self._set_routed_neighbors(networks)
+        for physnet, probes in self.uplinks.items():
+            attached = {name: spec for name, spec in networks.items() if spec.get("physnet") == physnet}
+            hops = hops_to_probe(attached, routers)
+            probes.set_hops(hops, shared_vias(routers))
+            probed = {name for where, name in self._found if where == physnet and name.startswith((NEXT_HOP, ROUTE))}
+            for name in probed - hops.keys():
+                del self._found[physnet, name]
+                self._chassis.news.set()
 
-    def _set_routed_neighbors(self, networks: Mapping[str, Mapping[str, Any]]) -> None:
+    def _set_routed_neighbors(self, networks: Mapping[str, Spec]) -> None:
         """Report this host as the next hop of routed networks, or an older controller lets its bindings age out."""
         self._routed_neighbors = {
             name: {spec["gateway"]: routed_mac(spec["physnet"])}
@@ -295,7 +286,7 @@ class GatewayHealthChecks:
             if spec.get("physnet") in self._host.routed and spec.get("gateway")
         }
 
-    def _set_ip_targets(self, networks: Mapping[str, Mapping[str, Any]]) -> None:
+    def _set_ip_targets(self, networks: Mapping[str, Spec]) -> None:
         neighbors = [neighbor.address for neighbor in self._host.bgp.neighbors] if self._host.bgp else []
         by_physnet: dict[str, dict[str, IpTargets]] = {}
         for name, path in ip_targets(networks, dict.fromkeys(self._host.routed, neighbors)).items():

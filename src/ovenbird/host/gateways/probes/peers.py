@@ -11,7 +11,7 @@ import os
 import time
 import zlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -44,6 +44,8 @@ class Peers:
         self._bridge: ProbeConnection | None = None
         self._gateways: dict[int, str] = {}
         """Tunnel port -> gateway."""
+        self.grants: Mapping[str, str] = {}
+        """Gateway -> the `Message.grants` for it."""
         self._own = Message()
         self._told_s = 0.0
         self._heard: dict[str, tuple[float, bytes, Message]] = {}
@@ -60,14 +62,20 @@ class Peers:
         return peer in self._heard
 
     def tell(self, message: Message) -> None:
-        """Send this gateway's state if it has changed or is due."""
-        if self._bridge is None or (message == self._own and time.monotonic() - self._told_s < ROUND_S):
+        """Send this gateway's state if it has changed or is due.
+
+        A gateway whose session is down gets it every time, because it must have it before that comes up.
+        """
+        if self._bridge is None:
             return
-        self._own, self._told_s = message, time.monotonic()
+        is_due = message != self._own or time.monotonic() - self._told_s >= ROUND_S
+        if is_due:
+            self._own, self._told_s = message, time.monotonic()
         for port, peer in self._gateways.items():
-            request = self._heard[peer][2].request if peer in self._heard else 0
-            text = json.dumps(to_json(replace(message, heard_request=request)))
-            self._bridge.send_message(port, MESSAGE, zlib.compress(text.encode()))
+            if is_due or peer in message.unreached:
+                request = self._heard[peer][2].request if peer in self._heard else 0
+                sent = replace(message, heard_request=request, grants=self.grants.get(peer, ""))
+                self._bridge.send_message(port, MESSAGE, zlib.compress(json.dumps(to_json(sent)).encode()))
 
     async def run(self) -> None:
         """Run until cancelled, across restarts of ovs-vswitchd."""

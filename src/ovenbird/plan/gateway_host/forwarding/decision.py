@@ -18,6 +18,7 @@ from ovenbird.plan.gateway_host.forwarding.gate import Gate, Phase, Sessions, St
 from ovenbird.plan.gateway_host.forwarding.isolation import Isolation
 from ovenbird.plan.gateway_host.forwarding.pair import PairState
 from ovenbird.plan.gateway_host.forwarding.planned_move import Move, Requests
+from ovenbird.plan.gateway_host.forwarding.returning import Ranks, own_addresses
 from ovenbird.plan.gateway_host.forwarding.yielding import Uplinks, Yield
 
 RECENT_LOSS_S = 2.0
@@ -61,6 +62,8 @@ class Snapshot:
     """Whether ovn-controller responds and has a working SB connection; measured while `Decision.is_isolated`."""
     isolated_peers_s: Mapping[str, float] = field(default_factory=dict)
     """Gateway -> when it last said that it is isolated."""
+    ranks: Ranks = field(default_factory=Ranks)
+    """Gathered only while `Decision.is_returning`."""
     peer_round: pair.Round | None = None
     """The latest probes of the only other gateway."""
     shares_routers: bool = False
@@ -114,6 +117,8 @@ class Decision:
     pause: str = ""
     """Why ovn-controller is paused. It is resumed whenever this changes."""
     is_handing_over: bool = False
+    has_answered_move: bool = False
+    """Whether it has tried to pause for the current planned move, which need not wait for it any longer."""
     southbound: Step = Step.STAY
     failed_peer: str = ""
     rules: Rules = Rules()
@@ -134,6 +139,12 @@ class Decision:
         return not (self.reason or self.is_isolated)
 
     @property
+    def is_returning(self) -> bool:
+        """Whether its BFD sessions are down or still coming up, so that OVN may take the wrong routers for its own."""
+        is_gated = self.tunnels in (Tunnels.CLOSED, Tunnels.GATEWAYS_ONLY) or self.pause == Phase.GATEWAYS.value
+        return self.is_isolated or is_gated
+
+    @property
     def has_yielded(self) -> bool:
         """Whether it keeps its BFD sessions down on purpose."""
         return self.tunnels is Tunnels.RECEIVE_ONLY
@@ -143,11 +154,16 @@ def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision
     """Return the next state and the decision. It may be called at any rate."""
     state = _advance(before, seen, now_s)
     move, isolated = state.move, state.isolation
-    muted = state.muting.by_isolation | state.muting.by_stale_flows
+    held_back = state.muting.by_isolation
+    if isolated.recovering:
+        has_sb = seen.southbound is not None and seen.southbound.path is Path.MEMBERS and bool(seen.follows_sb)
+        held_back -= own_addresses(seen.ranks, seen.sessions or {}, seen.gateways, isolated.absent, has_sb=has_sb)
+    muted = held_back | state.muting.by_stale_flows
     answering = _without_macs(seen.served, muted)
     pause = _pause(state, now_s)
     # A paused ovn-controller keeps its flows, so the old gateway forwards until all senders have switched.
-    is_handing_over = now_s < move.pause_until_s and seen.is_paused and seen.paused_for == pause
+    has_answered_move = now_s < move.pause_until_s and seen.paused_for == pause
+    is_handing_over = has_answered_move and seen.is_paused
     # The new gateway must not attract traffic while the senders still use the old one. In a failover there is no reason
     # to wait for them, because no other gateway serves the addresses.
     is_early = now_s < move.early_until_s and now_s - state.lost_gateway_s > RECENT_LOSS_S
@@ -164,6 +180,7 @@ def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision
         tunnels=_tunnels(state),
         pause=pause,
         is_handing_over=is_handing_over,
+        has_answered_move=has_answered_move,
         southbound=_southbound_step(state, now_s, needs_copy=bool(failed_peer) and seen.shares_routers),
         failed_peer=failed_peer,
         rules=Rules(is_blocked=isolated.blocked, muted=muted, suppressed=frozenset(move.suppressed_s), steered=steered),
@@ -202,14 +219,19 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
     is_survivor = paired.phase is pair.Phase.ALONE
     isolated = _isolation(before.isolation, seen, {} if is_survivor else sessions, yielded, now_s)
     sessions_before = before.seen.sessions or {}
-    has_lost_gateway = any(sessions_before.get(peer) and not sessions.get(peer) for peer in seen.gateways)
+    lost = {peer for peer, is_up in sessions.items() if is_up is False and sessions_before.get(peer)}
+    # A compute host has sessions only with gateways.
+    has_lost_gateway = bool(lost if seen.southbound is None else lost & seen.gateways)
+    move = planned_move.advance(
+        before.move, seen.requests, seen.served, seen.claimed_elsewhere, now_s, has_lost_gateway=has_lost_gateway
+    )
     return State(
         seen=seen,
-        gate=gate.advance(before.gate, seen.startup, measured_sessions, now_s),
+        gate=gate.advance(before.gate, seen.startup, measured_sessions, seen.ranks, now_s),
         first_sessions_s=_first_sessions_s(before, seen, sessions, now_s),
         lost_gateway_s=now_s if has_lost_gateway else before.lost_gateway_s,
         members_changed_s=members_changed_s,
-        move=planned_move.advance(before.move, seen.requests, seen.served, seen.claimed_elsewhere, now_s),
+        move=move,
         pair=paired,
         yielding=yielded,
         isolation=isolated,
@@ -234,7 +256,7 @@ def _first_sessions_s(before: State, seen: Snapshot, sessions: Sessions, now_s: 
     since_s = before.first_sessions_s
     if since_s == -math.inf and not seen.served and gate.are_first_sessions(before.seen.sessions, sessions):
         since_s = now_s
-    return since_s if gate.awaits_gateways(sessions, seen.gateways, now_s - since_s) else -math.inf
+    return since_s if gate.awaits_gateways(sessions, seen.gateways, seen.ranks, now_s - since_s) else -math.inf
 
 
 def _members_changed_s(before: State, seen: Snapshot, now_s: float) -> float:

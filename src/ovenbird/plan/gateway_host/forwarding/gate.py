@@ -7,6 +7,7 @@ waits only a few seconds.
 A gateway then opens the tunnels to the other gateways first. If it saw a compute host, or only some of the gateways,
 it would consider itself the best live gateway of routers that are active elsewhere. Sessions come up one at a time
 within a second, so ovn-controller is paused until all are up. The same applies to a gateway's very first sessions.
+The gateways' messages pass before BFD is up, and show which of them are worth waiting for.
 """
 
 from __future__ import annotations
@@ -15,12 +16,15 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from ovenbird.plan.gateway_host.forwarding.returning import Ranks
 from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 
 MAX_WAIT_S = 10.0
 """The maximum wait for flows if no other gateway can serve in the meantime."""
 GATEWAYS_FIRST_S = HANDSHAKE_S - 0.5
 """How long to wait for BFD with the other gateways. A handshake usually needs less than its maximum."""
+LIVE_GATEWAYS_S = 2 * HANDSHAKE_S
+"""The same for a gateway that is known to be alive."""
 
 Sessions = Mapping[str, bool | None]
 """Peer -> whether the BFD session with it is up."""
@@ -57,7 +61,7 @@ class Gate:
     since_s: float = 0.0
 
 
-def advance(gate: Gate, startup: Startup | None, sessions: Sessions, now_s: float) -> Gate:
+def advance(gate: Gate, startup: Startup | None, sessions: Sessions, ranks: Ranks, now_s: float) -> Gate:
     """Return the gate after these observations."""
     if startup is None:
         return Gate()
@@ -68,14 +72,21 @@ def advance(gate: Gate, startup: Startup | None, sessions: Sessions, now_s: floa
     is_overdue = not startup.is_spare and now_s - gate.since_s >= MAX_WAIT_S
     if gate.phase is Phase.FLOWS and (startup.has_flows or is_overdue):
         gate = replace(gate, phase=Phase.GATEWAYS, since_s=now_s)
-    if gate.phase is Phase.GATEWAYS and not awaits_gateways(sessions, startup.gateways, now_s - gate.since_s):
+    if gate.phase is Phase.GATEWAYS and not awaits_gateways(sessions, startup.gateways, ranks, now_s - gate.since_s):
         gate = replace(gate, phase=Phase.OPEN)
     return gate
 
 
-def awaits_gateways(sessions: Sessions, gateways: Collection[str], waited_s: float) -> bool:
-    """Return whether a session with another gateway may still come up."""
-    return waited_s < GATEWAYS_FIRST_S and not all(sessions.get(peer, True) for peer in gateways)
+def awaits_gateways(sessions: Sessions, gateways: Collection[str], ranks: Ranks, waited_s: float) -> bool:
+    """Return whether to wait for a session with another gateway."""
+    missing = {peer for peer in gateways if not sessions.get(peer, True)}
+    if not missing:
+        return False
+    # A gateway that sees this one has released the routers for which this one is first. They are down meanwhile.
+    is_preempting = ranks.is_first_anywhere and any(sessions.get(peer) for peer in gateways)
+    if missing.isdisjoint(ranks.granted):
+        return waited_s < GATEWAYS_FIRST_S and not is_preempting
+    return waited_s < (GATEWAYS_FIRST_S if ranks.is_first_anywhere else LIVE_GATEWAYS_S)
 
 
 def are_first_sessions(before: Sessions | None, sessions: Sessions) -> bool:

@@ -7,7 +7,7 @@ that have moved. In that case all its traffic is blocked.
 When the tunnels recover, their sessions come up one at a time over about a second. ovn-controller considers the peers
 that it does not see yet dead and answers for their routers, and its SB data may be stale. A recovering gateway
 therefore mutes the addresses that it did not serve until it sees all other gateways and uses the SB members again, or
-until a timeout. Unknown state never mutes anything.
+until a timeout. `returning` exempts the routers that are its own. Unknown state never mutes anything.
 
 If all gateways are isolated, as when a switch restarts, none has taken over, and muting would only prolong the outage.
 They tell each other so on the external network.
@@ -36,8 +36,7 @@ MAX_RECOVERY_S = 3.0
 """The maximum wait after the first tunnel recovers."""
 ABSENT_S = 3.0
 """A gateway whose session was down for this long before the others failed is not part of the same fault."""
-BRIEF_S = 10.0
-"""Within this time, an absent gateway cannot return and get routers, so a recovery does not wait for it."""
+
 RELAPSE_S = ALONE_S + WORKS_S
 """If the tunnels fail again during a recovery, how long ovn-controller may take to release what it has claimed."""
 HEARD_S = 2.5
@@ -150,8 +149,7 @@ def _absent(
 ) -> frozenset[str]:
     if alone_since_s is None:
         return before.absent
-    if _has_lasted(BRIEF_S, alone_since_s, now_s):
-        return frozenset()
+
     absent = frozenset(peer for peer, since_s in down_since_s.items() if alone_since_s - since_s >= ABSENT_S)
     # If the tunnels fail again during a recovery, the gateways that it was still waiting for may have the routers.
     return absent & before.absent if before.restricted else absent

@@ -9,8 +9,7 @@ from dataclasses import dataclass, field
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 
 MAX_PAUSE_S = 3.5
-EARLY_S = 1.8
-"""Senders are resumed within this time. If not, the new gateway stops waiting for them."""
+"""A pause ends this long after its last renewal. The new gateway waits as long for paused senders."""
 SUPPRESS_S = 2.5
 """If an address is still served here this long after it should have moved, announcements resume."""
 MAX_SUPPRESS_S = 10.0
@@ -29,6 +28,8 @@ class Requests:
     """The router MAC addresses that this host must stop announcing."""
     senders: int = 0
     """The request for which senders are paused, so that they still use the old gateways."""
+    renewals: int = 0
+    """Increases whenever the controller shows that it is still carrying out the move."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,12 +55,18 @@ def advance(
     served: frozenset[Announcement],
     claimed_elsewhere: frozenset[Announcement],
     now_s: float,
+    *,
+    has_lost_gateway: bool = False,
 ) -> Move:
-    """Return the state after these observations."""
+    """Return the state after these observations. A failed gateway ends the pause, so that the host can fail over."""
     previous = before.requests
-    if requests == previous and not before.suppressed_s:
+    if requests == previous and not (before.suppressed_s or has_lost_gateway):
         return before
-    pause_until_s = _deadline_s(previous.own, requests.own, before.pause_until_s, now_s + MAX_PAUSE_S)
+    is_renewed = requests.renewals != previous.renewals
+    pause_until_s = _deadline_s(previous.own, requests.own, before.pause_until_s, now_s, is_renewed=is_renewed)
+    early_until_s = _deadline_s(previous.senders, requests.senders, before.early_until_s, now_s, is_renewed=is_renewed)
+    if has_lost_gateway:
+        pause_until_s = early_until_s = -math.inf
     # An address that is still here after the move has been abandoned must be announced again.
     suppressed_s = {
         address: at_s
@@ -72,14 +79,15 @@ def advance(
     return Move(
         requests=requests,
         pause_until_s=pause_until_s,
-        early_until_s=_deadline_s(previous.senders, requests.senders, before.early_until_s, now_s + EARLY_S),
+        early_until_s=early_until_s,
         served_before=before.served_before if previous.senders == requests.senders else served,
         suppressed_s=suppressed_s,
     )
 
 
-def _deadline_s(previous_request: int, request: int, previous_deadline_s: float, new_deadline_s: float) -> float:
-    """Return the deadline of a request. It starts once, so a controller that dies cannot leave a host paused."""
+def _deadline_s(previous_request: int, request: int, deadline_s: float, now_s: float, *, is_renewed: bool) -> float:
+    """Return the deadline of a request. It cannot be renewed once it has passed, because the host has moved on."""
     if not request:
         return -math.inf
-    return previous_deadline_s if request == previous_request else new_deadline_s
+    is_extended = request != previous_request or (is_renewed and now_s < deadline_s)
+    return now_s + MAX_PAUSE_S if is_extended else deadline_s

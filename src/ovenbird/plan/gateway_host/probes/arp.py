@@ -152,6 +152,11 @@ class Prober(Generic[Address]):
         """Return whether a next hop is reachable."""
         return State.BAD if self._is_path_down and hop.state is State.OK else hop.state
 
+    def answering_others(self) -> set[str]:
+        """Return the next hops that have answered the last probe of another gateway."""
+        lists = [peer.silent for peer in self._peers if len(peer.silent) < MAX_SILENT]
+        return {name for name, hop in self.hops.items() if any(hop.key not in silent for silent in lists)}
+
     def is_doubtful(self, hop: NextHop[Address]) -> bool:
         """Return whether a next hop that is not down yet would be a poor reason to move a router here."""
         missed_by_path = self.sentinel.missed if self.sentinel and self._witnesses else 0

@@ -61,6 +61,8 @@ class Message:
     """The recipient's last `request`."""
     can_serve: tuple[str, ...] = field(default_factory=tuple)
     unreached: tuple[str, ...] = field(default_factory=tuple)
+    grants: str = ""
+    """The gateway ports for which the sender does not outrank the recipient (`forwarding.returning.port_filter`)."""
 
     @property
     def offer(self) -> Offer:

@@ -18,8 +18,9 @@ from ovenbird.plan.gateways.health import checks, ip_paths, trials
 from ovenbird.plan.gateways.health import loss as path_loss
 from ovenbird.plan.gateways.health.avoidance import NOTHING, Record, judge
 from ovenbird.plan.gateways.health.checks import Measurements, measurements
+from ovenbird.plan.gateways.health.cuts import Cuts, find_cuts, out_of_groups
 from ovenbird.plan.gateways.health.evidence import NO_EVIDENCE, Evidence
-from ovenbird.plan.gateways.health.loss import HEAVY_PERCENT, LOSS, MTU_PERCENT, Cuts, PathLoss, paths
+from ovenbird.plan.gateways.health.loss import HEAVY_PERCENT, LOSS, MTU_PERCENT, PathLoss, paths
 from ovenbird.plan.gateways.health.partition import Pair
 from ovenbird.plan.gateways.health.trial_routers import TrialRouters
 from ovenbird.plan.gateways.health.trials import PathTrials
@@ -204,7 +205,9 @@ def _losses(
     gateways: Gateways,
     now_s: float,
 ) -> Losses:
-    cuts = path_loss.find_cuts(before.cuts, names, reports, now_s)
+    cuts = find_cuts(before.cuts, names, reports, now_s)
+    if cuts.confirmed:
+        gateways = replace(gateways, dead=gateways.dead - out_of_groups(gateways.dead, reports))
     reporting = {name: reports[name] for name in names if name in reports}
     has_loss = bool(cuts.confirmed) or any(map(path_loss.has_loss, reporting.values()))
     urgent_inputs = (has_loss, cuts.confirmed, set(reporting), gateways.dead, gateways.drained)

@@ -44,6 +44,14 @@ def dead_peers(endpoints: Iterable[BfdEndpoint]) -> frozenset[str]:
     return frozenset(peer for peer, ballots in votes.items() if 2 * sum(ballots) > len(ballots))
 
 
+def has_only_new_sessions(host: str, reports: Reports) -> bool:
+    """Return whether a host sends heartbeats, and no session with it has ever been up."""
+    if host not in reports or not reports[host].has_heartbeat:
+        return False
+    sessions = (session for report in reports.values() for session in report.facts.bfd if session.chassis == host)
+    return not any(session.flaps for session in sessions)
+
+
 def bfd_endpoints(reports: Reports) -> Iterator[BfdEndpoint]:
     """Yield both ends of every reported BFD session."""
     for name, report in reports.items():

@@ -5,7 +5,7 @@ Each router is judged by its own `Requirements`, not by those of other routers o
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.cluster import Cluster, Role
@@ -157,10 +157,17 @@ def has_failed_check(report: GatewayHealthReport) -> bool:
     return any(path.is_blocked and path.has_answered for path in report.ip_paths.values())
 
 
-def is_connected(results: Mapping[str, CheckResult]) -> bool | None:
-    """Return whether a physical network has a carrier, and not only dead next hops; None if that is in doubt."""
+def is_connected(results: Mapping[str, CheckResult], answering_others: Collection[str] = ()) -> bool | None:
+    """Return whether a physical network has a carrier, and not only dead next hops; None if that is in doubt.
+
+    A next hop that has never answered this gateway is dead if it answers others, as after a restart of the agent.
+    """
     link = results.get(UPLINK, CheckResult()).state
-    hops = [result for what, result in results.items() if what.startswith((NEXT_HOP, ROUTE))]
+    hops = [
+        CheckResult(State.BAD) if result.unanswered_probes and what in answering_others else result
+        for what, result in results.items()
+        if what.startswith((NEXT_HOP, ROUTE))
+    ]
     known = [hop for hop in hops if hop.state is not State.UNKNOWN]
     if link is State.BAD or (known and all(hop.state is State.BAD for hop in known)):
         return False

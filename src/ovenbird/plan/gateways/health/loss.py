@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import NO_FACTS, ClaimState, HostFacts
 from ovenbird.model.reports.loss import CLEARLY, NO_LOSS, Loss, UplinkLoss
+from ovenbird.plan.gateways.health.cuts import Link, Reports
 from ovenbird.plan.gateways.health.evidence import Evidence, Finding
 from ovenbird.plan.gateways.requirements import Requirements
 from ovenbird.plan.gateways.snapshot import Snapshot, eligible_gateways, gateway_hosts
@@ -19,8 +20,6 @@ LASTING_S = 3.0
 """The wait for partial loss."""
 SETTLE_S = 15.0 + LASTING_S
 """Loss is estimated over many seconds, so two gateways never notice the end of a shared loss together."""
-CUT_S, SLOW_CUT_S = 0.8, 5.0
-"""How long a host must have been cut off: if both ends have just seen their session fail, and otherwise."""
 ONE_WAY_PERCENT = 12.0
 """The sender's own full-size probes would show loss of this size."""
 STRAY_PERCENT = 5.0
@@ -30,11 +29,6 @@ HEAVY_PERCENT = 10.0
 MTU_PERCENT = 90.0
 """If this many full-size packets are lost while small ones pass, the cause is the MTU."""
 ALL = Loss(100.0, 100.0, 100.0)
-
-Reports = Mapping[str, HostFacts]
-"""The current reports, by host."""
-Link = tuple[str, str]
-"""A gateway and a host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,74 +86,6 @@ class PathLoss:
         if self.cut_percent > other.percent:
             return True
         return other.is_measured and self.cut_percent + self.loss.least > other.cut_percent + other.loss.most
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Cuts:
-    """The tunnels that are down at a working gateway, although another gateway reaches that host."""
-
-    up: frozenset[Link] | None = None
-    """None before the first update."""
-    suspects: Mapping[Link, tuple[float, float]] = field(default_factory=dict)
-    """Since when, and how long that must last if the host agrees."""
-    confirmed: frozenset[Link] = frozenset()
-
-
-def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: float) -> Cuts:
-    """Return the updated cuts. The sessions of a host that fails or boots change one by one, which must not count."""
-    links: dict[Link, bool | None] = {}
-    for gateway in reports.keys() & gateways:
-        links |= {(gateway, host): is_up for host, is_up in _reach(gateway, reports).items()}
-    up = frozenset(link for link, is_up in links.items() if is_up)
-    down = [link for link, is_up in links.items() if is_up is False]
-
-    def host_sees_down(gateway: str, host: str) -> bool:
-        return reports.get(host, NO_FACTS).bfd_up.get(gateway) is False
-
-    def works(gateway: str, host: str) -> bool:
-        return (gateway, host) in up and not host_sees_down(gateway, host)
-
-    in_service = set()
-    for gateway in {gateway for gateway, _ in down}:
-        facts = reports[gateway]
-        if facts.held is False and any(works(gateway, host) for host in facts.bfd_up):
-            in_service.add(gateway)
-
-    # A cut outlasts the other gateway's session with that host, which may flap or end with a change of the groups.
-    confirmed = {(gateway, host) for gateway, host in before.confirmed.intersection(down) if host in reports}
-    suspects = {}
-    for gateway, host in down:
-        if gateway not in in_service or not any(works(other, host) for other in gateways):
-            continue
-        since_s, wait_s = before.suspects.get((gateway, host), (now_s, _wait_s(before, (gateway, host))))
-        suspects[gateway, host] = since_s, wait_s
-        # A gateway that has left the host's groups has no session with it, so the host can neither agree nor deny.
-        has_no_session = host in reports and gateway not in reports[host].bfd_up
-        is_inherited = before.up is None and has_no_session
-        if now_s - since_s >= (wait_s if is_inherited or host_sees_down(gateway, host) else SLOW_CUT_S):
-            confirmed.add((gateway, host))
-    return Cuts(up=up, suspects=suspects, confirmed=frozenset(confirmed))
-
-
-def _wait_s(before: Cuts, link: Link) -> float:
-    """Return how long a tunnel that has just been found down at both ends must stay so."""
-    if before.up is None:
-        return 0.0  # a new controller would otherwise move routers to the gateway that is cut off
-    return CUT_S if link in before.up else SLOW_CUT_S
-
-
-def _reach(gateway: str, reports: Reports) -> dict[str, bool | None]:
-    """Return whether a gateway reaches each host. Tunnel probes cover the hosts without a BFD session.
-
-    A full link loses several rounds of probes by chance, so a session that is up outweighs them.
-    """
-    facts = reports[gateway]
-    reached = dict(facts.bfd_up)
-    for fault in facts.tunnels.faults if facts.tunnels else ():
-        peer_tunnels = reports.get(fault.peer, NO_FACTS).tunnels
-        if not fault.path_mtu and peer_tunnels and peer_tunnels.answers and not reached.get(fault.peer):
-            reached[fault.peer] = False
-    return reached
 
 
 def has_loss(facts: HostFacts) -> bool:
@@ -345,6 +271,15 @@ def own_losses(name: str, gateways: Reports) -> list[str]:
         if name in found and any(loss.most < found[name][0].least for loss, _ in found.values()):
             own.append(found[name])
     return [why for loss, why in own if loss.least]
+
+
+def unattributed_loss(physnet: str, gateways: Reports) -> tuple[float, str, str] | None:
+    """Return the worst loss between two gateways in percent, its sender and its receiver, unless one causes it."""
+    uplinks = {name: gateways[name].fitness.loss.uplinks.get(physnet) for name in gateways}
+    inbound = {name: uplink.inbound for name, uplink in uplinks.items() if uplink}
+    losses = [(loss.percent, sender, name) for name in inbound for sender, loss in inbound[name].items() if loss.least]
+    are_alike = len({bool(uplink_loss(name, physnet, gateways)[0].least) for name in inbound}) == 1
+    return max(losses) if losses and are_alike else None
 
 
 def _measuring(physnet: str, gateways: Reports) -> list[str]:

@@ -63,6 +63,8 @@ class Host:
     """Whether the startup gate still blocks its tunnels."""
     failed_peer: str = ""
     """The gateway that it has found dead on both networks (`ovenbird.plan.gateway_host.forwarding.pair`)."""
+    is_out_of_groups: bool = False
+    """Whether its tunnel probes reach hosts with which it has no BFD session."""
 
     @property
     def has_heartbeat(self) -> bool:
@@ -188,12 +190,14 @@ def allowed_members(
     partitions: Mapping[Pair, Partition],
     avoided: Collection[str] = (),
     senders: Collection[str] = (),
+    stopped: Collection[str] = (),
 ) -> tuple[str, ...]:
     """Return the candidates that may be in a router's group, in order. At least one is always kept.
 
     A dead gateway is removed if OVN did not replace it or the router has no active gateway (`active` is None). It is
     also not added to a group that it is not already in (`members`). Of two partitioned gateways, the first stays
     unless only the other is healthy, or only the other has workloads of the router, which the first cannot reach.
+    Of two `avoided` gateways, one that has `stopped` forwarding comes last.
     """
     lost = set()
     for pair, partition in partitions.items():
@@ -205,10 +209,10 @@ def allowed_members(
     separated = {pair for pair, partition in partitions.items() if not partition.lost}
     cut_off = {name for pair in separated if partitions[pair].is_cut for name in pair}
 
-    def rank(name: str) -> tuple[bool, bool, bool]:
+    def rank(name: str) -> tuple[bool, ...]:
         # If all workloads are on one gateway, the other cannot reach any, however healthy it is.
         has_all_workloads = name in cut_off and set(senders) == {name}
-        return not has_all_workloads, name in avoided, name not in senders
+        return not has_all_workloads, name in avoided, name in avoided and name in stopped, name not in senders
 
     chosen: list[str] = []
     for name in sorted(alive, key=rank):
@@ -309,7 +313,7 @@ def _suspected_partition(first: Host, second: Host, hosts: Sequence[Host], *, is
         return None
     if is_unstable:  # the probes that return show that both work
         return Partition(why=PairFault.PARTITION, is_cut=False)
-    both_see_others = _sees_others(first, second.name) and _sees_others(second, first.name)
+    both_see_others = _reaches_others(first, second.name) and _reaches_others(second, first.name)
     has_witnesses = _has_others(first, second.name) or _has_others(second, first.name)
     return Partition(why=PairFault.PARTITION) if both_see_others or not has_witnesses else None
 
@@ -382,7 +386,9 @@ def _remaining(
     lost, survivor = (first, second) if known.lost == first.name else (second, first)
     has_returned = is_reporting(lost.heartbeat_age_s, HEARTBEAT_DUE_S) and lost.confirms and not lost.is_held
     # The last report of a gateway that has only just died looks the same, so the others must agree.
-    if not has_returned or survivor.failed_peer or _is_gone(lost, survivor, hosts):
+    misses_a_live_peer = any(is_up is False and survivor.bfd.get(peer) for peer, is_up in lost.bfd.items())
+    is_isolated = misses_a_live_peer and not _sees_others(lost, survivor.name)
+    if not has_returned or is_isolated or survivor.failed_peer or _is_gone(lost, survivor, hosts):
         return known
     if _is_gone(survivor, lost, hosts):
         return None  # the survivor has lost its tunnels, so their session would never recover
@@ -410,11 +416,15 @@ def _sees_others(host: Host, partner: str) -> bool:
     return host.has_heartbeat and any(up for peer, up in host.bfd.items() if peer != partner)
 
 
+def _reaches_others(host: Host, partner: str) -> bool:
+    return _sees_others(host, partner) if _has_others(host, partner) else host.is_out_of_groups
+
+
 def _has_others(host: Host, partner: str) -> bool:
     return any(peer != partner for peer in host.bfd)
 
 
-def chassis_states(snapshot: Snapshot, needed: Collection[str] = ()) -> tuple[Host, ...]:
+def chassis_states(snapshot: Snapshot, needed: Collection[str] = (), probed: Collection[str] = ()) -> tuple[Host, ...]:
     """Return the state of every chassis, including its BFD view of the others. Routers depend on the `needed` ones."""
     states = []
     for host in snapshot.cluster.hosts:
@@ -431,6 +441,7 @@ def chassis_states(snapshot: Snapshot, needed: Collection[str] = ()) -> tuple[Ho
                 matters=host.name in needed,
                 bfd=facts.bfd_up,
                 is_held=facts.held is not False,
+                is_out_of_groups=host.name in probed,
                 failed_peer=facts.southbound.failed_peer if facts.southbound else "",
             )
         )

@@ -19,7 +19,7 @@ from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers
 from ovenbird.plan.gateways.health.checks import has_failed_check
 from ovenbird.plan.gateways.health.partition import chassis_states, seen_by
 from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, OVS_VSWITCHD
-from ovenbird.plan.gateways.snapshot import Snapshot, stalled_senders, without_management
+from ovenbird.plan.gateways.snapshot import Report, Snapshot, stalled_senders, without_management
 from ovenbird.plan.gateways.values import Gateways
 
 BEHIND_S = 5.0
@@ -89,6 +89,15 @@ def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Rea
         if holds is None:
             return Readiness(healthy=None, why=why if why == NO_HEARTBEAT else f"cannot be ruled out: {why}")
     return Readiness(healthy=True)
+
+
+def is_starting(report: Report | None) -> bool:
+    """Return whether a gateway has yet to report, to open its tunnels, or to bring up its first BFD session."""
+    if report is None:
+        return True
+    sessions = report.facts.bfd
+    are_new = bool(sessions) and not any(session.flaps or session.is_up for session in sessions)
+    return report.has_heartbeat and (report.facts.held is not False or are_new)
 
 
 def _negated(answer: bool | None) -> bool | None:

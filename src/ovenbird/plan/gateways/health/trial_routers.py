@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ovenbird.plan.gateways.health.avoidance import NOTHING, Record
 from ovenbird.plan.gateways.snapshot import Snapshot, eligible_gateways, gateway_hosts
-from ovenbird.plan.gateways.values import DEFAULT_DELAY_S, Failback, Gateways
+from ovenbird.plan.gateways.values import DEFAULT_DELAY_S, Failback, Fault, Gateways
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +26,10 @@ class TrialRouters:
         """Return a port's active gateway."""
         return self.snapshot.active.get(port)
 
+    def has_router(self, gateway: str) -> bool:
+        """Return whether a gateway is active for one of the ports."""
+        return any(self.active(port) == gateway for port in self._movable())
+
     def moves_from(self, gateway: str) -> list[tuple[str, str]]:
         """Return each port of a gateway with each standby that could take it now, the cheapest move first."""
         ports = self.snapshot.ports
@@ -34,9 +38,13 @@ class TrialRouters:
         for port in self._movable():
             if self.active(port) == gateway and port not in self.gateways.stalled:
                 ready = eligible_gateways(ports, port, hosts).intersection(self.gateways.healthy_since_s)
-                standbys = ready.difference(self._with_other_faults(port), (gateway,))
-                size = len(ports.groups[port])
-                choices += [(standby in self.gateways.drained, size, port, standby) for standby in standbys]
+                faults, size = self._other_faults(port), len(ports.groups[port])
+                # A standby that loses some packets is still better than a gateway that passes none.
+                choices += [
+                    (fault, standby in self.gateways.drained, size, port, standby)
+                    for standby in ready - {gateway}
+                    if (fault := faults.get(standby, Fault.NONE)) < Fault.DEAD_FAMILY
+                ]
         return [choice[-2:] for choice in sorted(choices)]
 
     def returning_to(self, gateway: str) -> dict[str, float]:
@@ -64,15 +72,14 @@ class TrialRouters:
         return preferred, declared.delay_s if declared.failback is Failback.DELAYED else 0.0
 
     def _may_move(self, port: str, gateway: str) -> bool:
-        is_ready = gateway in self.gateways.healthy_since_s and gateway not in self._with_other_faults(port)
+        is_ready = gateway in self.gateways.healthy_since_s and not self._other_faults(port).get(gateway)
         return is_ready and port not in self.gateways.stalled
 
-    def _with_other_faults(self, port: str) -> set[str]:
-        """Return the gateways with a fault that needs no trial."""
+    def _other_faults(self, port: str) -> dict[str, Fault]:
+        """Return each gateway's worst fault that needs no trial."""
         return {
-            gateway
+            gateway: max((finding.fault for finding in standing.faults if not finding.needs_trial), default=Fault.NONE)
             for gateway, standing in self.records.get(port, NOTHING).standings.items()
-            if any(finding.fault and not finding.needs_trial for finding in standing.faults)
         }
 
     def _movable(self) -> Iterator[str]:

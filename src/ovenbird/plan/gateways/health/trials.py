@@ -81,6 +81,8 @@ class Trial:
     began_s: float
     failed: frozenset[str] = frozenset()
     """The standbys that have done no better in this trial."""
+    arrived_s: float | None = None
+    """When the router became active on the gateway. That can take long, if the gateway has to rejoin its group."""
     has_probed: bool = False
     is_disturbed: bool = False
     """Whether the agent of either gateway has lost its results meanwhile, as in a restart."""
@@ -150,7 +152,11 @@ def _with_trial_result(
 ) -> PathTrials:
     result, at_origin = results.get(trial.gateway, IpPath()), results.get(trial.origin, IpPath())
     lasted_s = now_s - trial.began_s
-    has_failed = (result.is_active and result.is_silent and lasted_s >= LEAST_TRIAL_S) or lasted_s >= TRIAL_S
+    if trial.arrived_s is None and routers.active(trial.port) == trial.gateway:
+        trial = replace(trial, arrived_s=now_s)
+        state = replace(state, trial=trial)
+    is_late = now_s - (trial.began_s if trial.arrived_s is None else trial.arrived_s) >= TRIAL_S
+    has_failed = (result.is_active and result.is_silent and lasted_s >= LEAST_TRIAL_S) or is_late
     over = replace(state, trial=None)
     if trial.purpose is Purpose.UNDO:
         is_back = routers.active(trial.port) == trial.gateway and result.is_active
@@ -170,11 +176,12 @@ def _with_trial_result(
     moves = () if at_origin.is_working or result.is_working else routers.moves_from(trial.gateway)
     untried = (standby for port, standby in moves if port == trial.port and standby not in {trial.origin, *failed})
     if standby := next(untried, ""):
-        return replace(state, trial=replace(trial, gateway=standby, began_s=now_s, failed=failed, has_probed=False))
+        trial = replace(trial, gateway=standby, began_s=now_s, arrived_s=None, failed=failed, has_probed=False)
+        return replace(state, trial=trial)
     undo = Trial(purpose=Purpose.UNDO, port=trial.port, origin=trial.gateway, gateway=trial.origin, began_s=now_s)
+    if is_disturbed or trial.arrived_s is None:  # the same port may try again, and at once if the standby has worked
+        return replace(state, trial=undo, futile_s=state.futile_s if result.is_working else (*state.futile_s, now_s))
     state = replace(state, trial=undo, futile_s=(*state.futile_s, now_s))
-    if is_disturbed:
-        return state  # the same port may try again
     origin = state.of(trial.origin)
     return state.with_gateway(trial.origin, replace(origin, tried_ports=origin.tried_ports | {trial.port}))
 
@@ -206,7 +213,9 @@ def _standby_trial(
     if state.futile_s:  # a target that keeps failing must not keep a router moving
         wait_s = hold_down.duration_s(state.futile_s, now_s)
     tried = state.of(origin).tried_ports
-    moves = [move for move in routers.moves_from(origin) if move[0] not in tried and move[1] in results]
+    # An agent that is starting could not tell the tried router from its others, and might probe from the wrong one.
+    probing = {gateway for gateway, its in results.items() if its.is_active or not routers.has_router(gateway)}
+    moves = [move for move in routers.moves_from(origin) if move[0] not in tried and move[1] in probing]
     if now_s - since_s < wait_s or not moves:
         return None
     port, standby = min(moves, key=lambda move: results[move[1]].is_silent)

@@ -100,7 +100,8 @@ def _allowed(port: str, candidates: Sequence[str], members: Sequence[str], condi
         active = ""
     elif active in conditions.gateways.dead and active not in members:
         active = None  # its successor considers itself isolated while the group has another dead member
-    return allowed_members(candidates, members, active, conditions.partitions, avoided, senders)
+    stopped = [name for name, fault in conditions.faults.get(port, {}).items() if fault >= Fault.NO_TRAFFIC]
+    return allowed_members(candidates, members, active, conditions.partitions, avoided, senders, stopped)
 
 
 def _with_partitions(

@@ -14,6 +14,7 @@ from ovenbird.plan.gateways.foreign.states import ListState
 from ovenbird.plan.gateways.health.partition import Pair, format_partitions, parse_partitions
 from ovenbird.plan.gateways.order import priorities
 from ovenbird.plan.gateways.order.assignment import Unplaced, renumbered
+from ovenbird.plan.gateways.order.followers import Followers
 from ovenbird.plan.gateways.order.members import Conditions, choose_members, declared_state, foreign_state, with_request
 from ovenbird.plan.gateways.order.priorities import FailbackState, OrderDecision, merge_group
 from ovenbird.plan.gateways.order.rebalance import Move
@@ -57,6 +58,8 @@ class Orders:
     """Those of the last decision; None if there has been none since this controller took over."""
     began_s: float = 0.0
     """When this controller took over."""
+    awaited: frozenset[frozenset[str]] = frozenset()
+    """For each list that waits: the hosts that have to confirm an nb_cfg."""
 
     @property
     def ports(self) -> Ports:
@@ -74,14 +77,16 @@ class Orders:
         return next(iter(self.order_of(port)), "")
 
 
-def advance(before: Orders, conditions: Conditions, now_s: float) -> tuple[Orders, tuple[Promotion, ...]]:
+def advance(
+    before: Orders, conditions: Conditions, followers: Followers, now_s: float
+) -> tuple[Orders, tuple[Promotion, ...]]:
     """Return the orders under these conditions, and the ports whose first gateway they change."""
     orders = _with_members(before, conditions)
     due = _due_ports(before, conditions)
     if orders.placement is not before.placement:
         due |= conditions.ports.declared.keys()
 
-    draft = _Draft(before, orders, conditions, now_s)
+    draft = _Draft(before, orders, conditions, followers, now_s)
     groups = conditions.ports.groups
     for first_port in sorted({groups[port][0] for port in due if port in groups}):
         if first_port in conditions.ports.foreign:
@@ -95,7 +100,7 @@ def _with_members(before: Orders, conditions: Conditions) -> Orders:
     """Choose the gateways of the declared ports again, if anything has changed that the choice depends on."""
     recovered = frozenset(parse_partitions(before.placement.partitioned).keys() - conditions.partitions.keys())
     # The previous controller may have had a move waiting. Only the first decision shows whether this one has.
-    if before.waiting or before.conditions is None:
+    if before.waiting or before.awaited or before.conditions is None:
         recovered |= before.recovered
     has_same_inputs = before.conditions is not None and _member_inputs(before.conditions) == _member_inputs(conditions)
     if has_same_inputs and recovered == before.recovered:
@@ -123,6 +128,7 @@ def _partition_inputs(conditions: Conditions) -> object:
         {pair for pair, partition in conditions.partitions.items() if partition.is_cut},
         conditions.senders,
         conditions.active,
+        conditions.faults,
         set(conditions.gateways.seen_by),
     )
 
@@ -155,8 +161,12 @@ def _due_ports(before: Orders, conditions: Conditions) -> set[str]:
 class _Draft:
     """The next `Orders`, while they are decided one list at a time."""
 
-    def __init__(self, before: Orders, orders: Orders, conditions: Conditions, now_s: float) -> None:
+    def __init__(
+        self, before: Orders, orders: Orders, conditions: Conditions, followers: Followers, now_s: float
+    ) -> None:
         self.promotions: list[Promotion] = []
+        self._followers = followers
+        self._awaited: set[frozenset[str]] = set()
         self._before = before
         self._orders = orders
         self._conditions = conditions
@@ -185,6 +195,7 @@ class _Draft:
             memories={port: memory for port, memory in self._memories.items() if port in ports},
             unsettled=frozenset(self._unsettled & ports),
             conditions=self._conditions,
+            awaited=frozenset(self._awaited),
         )
 
     def decide_declared(self, names: Sequence[str]) -> None:
@@ -263,39 +274,49 @@ class _Draft:
 
     def _decide(self, router: RouterState, names: Sequence[str], previous_first: str) -> OrderDecision:
         """Decide the order that these ports share."""
-        if self._is_drain_cancelled(router, names):
-            router = replace(router, order=tuple(dict.fromkeys((router.preferred, *router.order))))
-            for name in names:
-                self._waiting.pop(name, None)
         for name in self._waiting.keys() & names:
             if not priorities.still_forwards(router, self._waiting[name].before, self._conditions.gateways):
                 del self._waiting[name]
         memory = next((self._memories[name] for name in names if name in self._memories), None)
+        if router.active and memory and self._is_move_cancelled(router, names, memory):
+            router = replace(router, order=tuple(dict.fromkeys((router.active, *router.order))))
+            memory = replace(memory, left="")
+            for name in names:
+                self._waiting.pop(name, None)
         is_taken_out = previous_first in router.partitioned
         if is_taken_out:
             memory = None
         elif memory is not None and any(name in self._waiting for name in names):
             # NB does not have the new order yet, so the old gateway's claim must not count as a failover.
             memory = replace(memory, changed_s=self._now_s)
-        decision = priorities.decide(router, memory, self._conditions.gateways, self._now_s)
+        decision = priorities.decide(router, memory, self._conditions.gateways, self._now_s, self._followers)
         if is_taken_out and decision.cause is None:
             return replace(decision, cause=Cause.UNFIT if previous_first in router.avoided else Cause.UNPAIRED)
         return decision
 
-    def _is_drain_cancelled(self, router: RouterState, names: Sequence[str]) -> bool:
-        """Whether these ports still wait to leave their preferred gateway, which has just been undrained."""
-        earlier = self._before.conditions
-        if earlier is None or router.active != router.preferred or not any(name in self._waiting for name in names):
+    def _is_move_cancelled(self, router: RouterState, names: Sequence[str], memory: FailbackState) -> bool:
+        """Whether these ports still wait for a move that a host can no longer follow, or whose drain has ended."""
+        earlier, gateways = self._before.conditions, self._conditions.gateways
+        if earlier is None or router.active not in router.eligible or self._waiting.keys().isdisjoint(names):
             return False
-        return router.preferred in (earlier.gateways.drained - self._conditions.gateways.drained) & router.eligible
+        # A request is not made again, so its move goes ahead. The router returns if it has stranded a host.
+        requested = {request.gateway for name in names if (request := self._conditions.requests.get(name))}
+        is_requested = router.order[0] in requested and router.active not in gateways.drained
+        if memory.left == router.active and not is_requested and priorities.stalled_hosts(router, gateways):
+            return True
+        return router.active == router.preferred and router.preferred in earlier.gateways.drained - gateways.drained
 
     def _accept(self, router: RouterState, names: Sequence[str], decision: OrderDecision) -> None:
         first = decision.order[0]
         self._memories.update(dict.fromkeys(names, decision.memory))
-        if first == decision.preferred == router.active and first not in self._conditions.gateways.drained:
+        is_in_place = first == decision.preferred == router.active and first not in self._conditions.gateways.drained
+        if is_in_place and not (decision.awaited or decision.memory.left):
             self._unsettled.difference_update(names)
         else:
             self._unsettled.update(names)
+        # A planned move increments nb_cfg itself.
+        if decision.awaited and self._waiting.keys().isdisjoint(names):
+            self._awaited.add(decision.awaited)
         if decision.cause is not None:
             forwards = priorities.still_forwards(router, router.active or router.order[0], self._conditions.gateways)
             is_planned = decision.cause in PLANNED_CAUSES or (decision.cause is Cause.UNFIT and forwards)

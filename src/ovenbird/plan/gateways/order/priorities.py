@@ -4,6 +4,9 @@ OVN always activates the live gateway with the highest priority. A recovering ga
 back immediately, even with incomplete flows. To prevent that, the active gateway gets the highest priority after a
 failover. Failback to the preferred gateway is a later, planned move, made once that gateway is known to be healthy.
 
+A host that misses such a change would keep sending to the old gateway. The first gateway of a router whose traffic
+flows therefore changes only after the hosts that use the router have shown that they follow (`followers`).
+
 Unknown state (None, or a gateway not known to be healthy) never causes a move, and a router is never left without a
 usable gateway.
 """
@@ -15,6 +18,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
+from ovenbird.plan.gateways.hysteresis import held_since
+from ovenbird.plan.gateways.order.followers import Followers
 from ovenbird.plan.gateways.values import PLANNED_CAUSES, Cause, Failback, Fault, Gateways, RouterState
 
 PENDING_S = 10.0
@@ -26,6 +31,10 @@ The BFD sessions of a new group come up one at a time, and gateways claim the ro
 """
 ADOPT_EVERY_S = 5.0
 """The minimum interval between two reorderings after failovers, because gateways may be competing for the router."""
+FRESH_S = 0.1
+"""A confirmation that has arrived this shortly before a change became due spares it a round trip."""
+STRANDED_S = 10.0
+"""A stalled host that has confirmed nothing for this long after a change has missed that change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +53,10 @@ class FailbackState:
     """The gateways that were partitioned at the last decision."""
     rejoined_s: float = -math.inf
     """When a partitioned gateway last returned to the group."""
+    asked_s: float | None = None
+    """Since when a change of the first gateway has been waiting for the hosts that use the router."""
+    left: str = ""
+    """The earlier first gateway, until all hosts that use the router have confirmed an nb_cfg since it changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,11 +68,20 @@ class OrderDecision:
     memory: FailbackState
     cause: Cause | None = None
     """Why the first gateway changed; None if it did not."""
+    awaited: frozenset[str] = frozenset()
+    """The hosts that have to confirm an nb_cfg, before a change or after one."""
 
 
-def decide(router: RouterState, memory: FailbackState | None, gateways: Gateways, now_s: float) -> OrderDecision:
+def decide(
+    router: RouterState,
+    memory: FailbackState | None,
+    gateways: Gateways,
+    now_s: float,
+    followers: Followers | None = None,
+) -> OrderDecision:
     """Return the desired order of a router's gateways. `memory` is None if there is no earlier state.
 
+    Without `followers`, the result is a prediction, in which every host follows unless it is known to be stalled.
     The decision is idempotent: repeating it on its own result changes nothing.
     """
     memory = memory or FailbackState(changed_s=now_s)
@@ -67,15 +89,19 @@ def decide(router: RouterState, memory: FailbackState | None, gateways: Gateways
     if router.requested in router.eligible:
         router = replace(router, preferred=router.requested)
     leader = router.order[0]
-    if router.active == leader and not memory.settled:
-        memory = replace(memory, settled=True)
-    if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
-        memory = replace(memory, preferred_failed_s=now_s)
-    if memory.partitioned != router.partitioned:
-        rejoined_s = now_s if memory.partitioned - router.partitioned else memory.rejoined_s
-        memory = replace(memory, partitioned=router.partitioned, rejoined_s=rejoined_s)
+    memory = _observe(router, memory, now_s)
+    awaited = _unconfirmed(router, followers, memory.changed_s) if memory.left else frozenset()
+    if memory.left and not awaited:
+        memory = replace(memory, left="")
 
     first, cause = _choose_first(router, memory, gateways, now_s)
+    has_traffic = _has_traffic(router, gateways)
+    asked_s = held_since(memory.asked_s, first != leader and has_traffic and not _is_urgent(router, cause), now_s)
+    missing = frozenset[str]() if asked_s is None else _unconfirmed(router, followers, asked_s - FRESH_S)
+    if first == memory.left:
+        missing -= awaited - {router.active}  # they still send there
+    if missing:
+        first, awaited = leader, missing
     # The senders have had no BFD session with a partitioned gateway, and do not use it until those are up.
     if cause in PLANNED_CAUSES and leader not in gateways.avoided and now_s - memory.rejoined_s < NEW_ORDER_S:
         first = leader
@@ -83,10 +109,15 @@ def decide(router: RouterState, memory: FailbackState | None, gateways: Gateways
     if first != leader or first == router.requested:
         adopted_s = now_s if cause is Cause.FAILOVER else memory.adopted_s
         memory = replace(memory, changed_s=now_s, settled=router.active == first, adopted_s=adopted_s)
+    memory = replace(memory, asked_s=asked_s if first == leader else None)
     if first == leader:
         cause = None
-    order = _reorder(router, first, gateways)
-    return OrderDecision(order=order, preferred=router.preferred, memory=memory, cause=cause)
+    elif followers is not None:
+        memory = replace(memory, left="" if first == memory.left else memory.left or leader)
+    # Behind a dead first gateway, the order of the standbys decides which one serves.
+    is_held = first == leader != router.active and has_traffic and (missing or stalled_hosts(router, gateways))
+    order = router.order if is_held else _reorder(router, first, gateways)
+    return OrderDecision(order=order, preferred=router.preferred, memory=memory, cause=cause, awaited=awaited)
 
 
 def merge_group(group: Sequence[RouterState]) -> RouterState:
@@ -110,6 +141,11 @@ def still_forwards(router: RouterState, gateway: str, gateways: Gateways) -> boo
     return not (has_stopped or gateway in gateways.dead or gateway in router.partitioned)
 
 
+def stalled_hosts(router: RouterState, gateways: Gateways) -> frozenset[str]:
+    """Return the hosts that are known to be unable to follow a router."""
+    return frozenset[str]().union(*(gateways.stalled.get(port, ()) for port in (router.name, *router.merged)))
+
+
 def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gateways) -> list[str]:
     """Return the standbys in the order in which OVN should try them. Those in service keep their order.
 
@@ -125,22 +161,36 @@ def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gate
     return sorted(standbys, key=rank)
 
 
+def _observe(router: RouterState, memory: FailbackState, now_s: float) -> FailbackState:
+    """Return the memory with what the router's current state adds to it."""
+    leader = router.order[0]
+    if router.active == leader and not memory.settled:
+        memory = replace(memory, settled=True)
+    if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
+        memory = replace(memory, preferred_failed_s=now_s)
+    if memory.partitioned != router.partitioned:
+        rejoined_s = now_s if memory.partitioned - router.partitioned else memory.rejoined_s
+        memory = replace(memory, partitioned=router.partitioned, rejoined_s=rejoined_s)
+    return memory
+
+
 def _choose_first(
     router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float
 ) -> tuple[str, Cause | None]:
     """Return the gateway that should have the highest priority, and the cause."""
     leader = router.order[0]
-    if _waits_for_senders(router, gateways):
-        return leader, None
+    if stalled_hosts(router, gateways) and _has_traffic(router, gateways):
+        # If a router had to leave a broken gateway, only its return helps the hosts that have missed that.
+        has_stranded = now_s - memory.changed_s >= STRANDED_S and _may_take_over(router, memory.left, gateways)
+        return (memory.left, Cause.FAILBACK) if has_stranded else (leader, None)
     if router.requested == router.preferred and _may_take_over(router, router.preferred, gateways):
         return router.preferred, router.requested_cause
     if _is_ready(router, router.trial, gateways) and _fault(router, router.trial, gateways) <= Fault.NO_TRAFFIC:
         return router.trial, Cause.TRIAL
     if last_resort := _last_resort(router, gateways):
         return last_resort
-    # OVN never moves a gateway router, even if its gateway is dead.
-    if leader in gateways.drained_or_avoided or (router.pinned and leader in gateways.dead):
-        return _replacement(router, gateways)
+    if (unwanted := _unwanted(router, gateways)) and (replacement := _replacement(router, gateways)):
+        return replacement, _leave_cause(unwanted, gateways)
     if _is_failback_due(router, memory, gateways, now_s):
         return router.preferred, Cause.FAILBACK
     if router.active is not None and _has_failed_over(router, memory, gateways, now_s):
@@ -148,12 +198,22 @@ def _choose_first(
     return leader, None
 
 
-def _waits_for_senders(router: RouterState, gateways: Gateways) -> bool:
-    """Whether a move would stop working traffic. A sender's flows have the order that its ovn-controller last saw."""
-    leader = router.order[0]
-    is_broken = leader in gateways.dead or (leader in gateways.avoided and leader in gateways.with_failed_checks)
-    is_stalled = any(port in gateways.stalled for port in (router.name, *router.merged))
-    return is_stalled and router.active == leader and not is_broken
+def _has_traffic(router: RouterState, gateways: Gateways) -> bool:
+    """Whether the current order works, also for a host that misses a change. All hosts fail over by BFD."""
+    leader, active = router.order[0], router.active
+    if active is None or (active != leader and leader not in gateways.dead):
+        return False
+    return not (active in gateways.dead or (active in gateways.avoided and active in gateways.with_failed_checks))
+
+
+def _is_urgent(router: RouterState, cause: Cause | None) -> bool:
+    """Whether the active gateway has, or may have, a worse fault than loss."""
+    has_only_loss = router.faults.get(router.active or "") in (Fault.SLIGHT_LOSS, Fault.HEAVY_LOSS)
+    return cause is Cause.TRIAL or (cause is Cause.UNFIT and not has_only_loss)
+
+
+def _unconfirmed(router: RouterState, followers: Followers | None, since_s: float) -> frozenset[str]:
+    return followers.unconfirmed(router.merged or (router.name,), since_s) if followers else frozenset()
 
 
 def _fault(router: RouterState, gateway: str, gateways: Gateways) -> Fault:
@@ -176,7 +236,9 @@ def _may_take_over(router: RouterState, gateway: str, gateways: Gateways) -> boo
     """
     if not _is_ready(router, gateway, gateways) or gateway in gateways.drained_or_avoided:
         return False
-    return _fault(router, gateway, gateways) <= _fault(router, router.order[0], gateways)
+    leader = router.order[0]
+    serving = (router.active or leader) if leader in gateways.dead else leader
+    return _fault(router, gateway, gateways) <= _fault(router, serving, gateways)
 
 
 def _has_healthy_gateway(router: RouterState, gateways: Gateways) -> bool:
@@ -206,15 +268,23 @@ def _last_resort(router: RouterState, gateways: Gateways) -> tuple[str, Cause] |
     return best, Cause.FAILOVER if fault is Fault.DEAD else Cause.UNFIT
 
 
-def _replacement(router: RouterState, gateways: Gateways) -> tuple[str, Cause | None]:
-    """Return a healthy replacement for the first gateway, or the same gateway if there is none."""
+def _unwanted(router: RouterState, gateways: Gateways) -> str | None:
+    """Return the gateway that the controller has to take a router away from, if any."""
     leader = router.order[0]
+    # OVN never moves a gateway router, even if its gateway is dead.
+    if leader in gateways.drained_or_avoided or (router.pinned and leader in gateways.dead):
+        return leader
+    return router.active if leader in gateways.dead and router.active in gateways.drained_or_avoided else None
+
+
+def _replacement(router: RouterState, gateways: Gateways) -> str | None:
+    """Return a healthy replacement for the first gateway, if there is one."""
     # Prefer the active gateway, so that traffic that has already moved does not move again, unless it would anyway.
     preempting = router.preferred if router.failback is Failback.PREEMPT else None
     for candidate in (preempting, router.active, router.preferred, *router.order, *sorted(router.eligible)):
         if candidate is not None and _may_take_over(router, candidate, gateways):
-            return candidate, _leave_cause(leader, gateways)
-    return leader, None
+            return candidate
+    return None
 
 
 def _leave_cause(leader: str, gateways: Gateways) -> Cause:
@@ -274,6 +344,8 @@ def _reorder(router: RouterState, first: str, gateways: Gateways) -> tuple[str, 
     standbys = ranked_standbys(router, (gateway for gateway in router.order if gateway != first), gateways)
     if standby := _standby_in_other_zone(router, first, standbys, gateways):
         standbys.insert(0, standby)
+    if first in gateways.dead and router.active in standbys:
+        standbys.insert(0, router.active)  # demoting it would move the router, unchecked
     order = (first, *dict.fromkeys(standbys))
     if router.active is None:
         return order

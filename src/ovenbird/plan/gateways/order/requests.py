@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.plan.gateways.foreign.states import MODE as FOREIGN
-from ovenbird.plan.gateways.order.priorities import FailbackState, decide
+from ovenbird.plan.gateways.order.priorities import FailbackState, decide, stalled_hosts
 from ovenbird.plan.gateways.order.rebalance import Assignment, Move, rebalance
 from ovenbird.plan.gateways.values import Failback, Gateways, RouterState
 from ovenbird.plan.objects.gateway_ports import router_of
@@ -41,11 +41,20 @@ def drain_moves(
     moves, stuck = [], []
     for router in affected:
         first = decide(router, _LONG_AGO, drained, 0.0).order[0]
-        if first == node:
+        if first == node or first in gateways.dead:
             stuck.append(router.name)
         else:
             moves.append(Move(router.name, node, first))
     if (stuck or not left) and not force:
+        waiting = [router for router in affected if router.name in stuck]
+        if left and (stalled := sorted({host for router in waiting for host in stalled_hosts(router, gateways)})):
+            raise Refused(
+                f"{node} cannot be drained: {_abbreviate(stalled)} cannot follow a move, and would lose traffic",
+                code="last_gateway",
+                subject=node,
+                evidence=f"ovn-controller there is down or has no connection to SB; routers: {_abbreviate(stuck)}",
+                hint="see `ovenbird status` for the cause; with --force, the routers move as soon as that is repaired",
+            )
         single = [each.name for each in affected if each.mode == FOREIGN and each.count == 1]
         remedy = "see `ovenbird gateway list` for unhealthy gateways"
         if single:

@@ -12,15 +12,15 @@ from ovenbird.model.reports.facts import HostFacts
 from ovenbird.plan.gateways.foreign import states
 from ovenbird.plan.gateways.foreign.lists import Edit
 from ovenbird.plan.gateways.health.sessions import RETURN_S
-from ovenbird.plan.gateways.order.orders import Orders
+from ovenbird.plan.gateways.order.orders import Orders, Promotion
 from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.plan.gateways.values import PLANNED_CAUSES
 from ovenbird.plan.objects.gateway_ports import router_of
 
 BATCH_SIZE = 32
 """Gateway ports per batch, unless a single router has more.
 
-A batch must finish before the agents resume automatically (`ovenbird.host.gateways.forwarding.planned_move`); 25 ports
-take 0.6 s with seven hosts sharing two CPUs.
+Both gateways answer for the ports of a batch until it has finished. 25 ports take 0.6 s with seven hosts on two CPUs.
 """
 
 
@@ -63,6 +63,13 @@ def awaits_sessions(move: Move, senders: Collection[str], reports: Mapping[str, 
     return healthy_s < RETURN_S and any(
         reports[host].bfd_up.get(move.after) is False for host in senders if host in reports
     )
+
+
+def has_emergency(orders: Orders, promotions: Collection[Promotion]) -> bool:
+    """Return whether a router leaves a gateway that no longer forwards. Paused hosts must then follow at once."""
+    active = orders.conditions.active if orders.conditions else {}
+    unplanned = (one for one in promotions if one.cause not in PLANNED_CAUSES and one.port not in orders.waiting)
+    return any(active.get(one.port) != one.gateway for one in unplanned)
 
 
 def waiting_routers(orders: Orders) -> frozenset[str]:

@@ -15,7 +15,7 @@ from ovenbird.model.reports.loss import NO_LOSS
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.plan.chassis.evidence import OPENFLOW_VERSION
 from ovenbird.plan.gateways import bfd_timers
-from ovenbird.plan.gateways.health.loss import has_loss, own_losses, uplink_loss
+from ovenbird.plan.gateways.health.loss import has_loss, own_losses, unattributed_loss
 from ovenbird.plan.gateways.health.partition import PairFault, parse_partitions
 from ovenbird.plan.gateways.requirements import UPLINK
 from ovenbird.plan.gateways.values import Cause
@@ -108,11 +108,8 @@ def loss_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
                 f"the next hops on {physnet} police or lose ARP requests, so {first_few(slowed)} probe them less often"
             )
             yield warning("physnet.arp_policed", physnet, message, Note("see `ovenbird docs physical-network`"))
-        lossy = [
-            (loss.percent, by, to) for to, one in uplinks.items() for by, loss in one.inbound.items() if loss.least
-        ]
-        if lossy and len({bool(uplink_loss(name, physnet, gateways)[0].least) for name in uplinks}) == 1:
-            percent, sender, receiver = max(lossy)
+        if worst := unattributed_loss(physnet, gateways):
+            percent, sender, receiver = worst
             message = f"{physnet} loses {percent:.0f} % of the full-size frames from {sender} to {receiver}"
             yield warning("physnet.loss", physnet, message)
 

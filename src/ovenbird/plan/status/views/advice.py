@@ -280,8 +280,16 @@ def _agent_remedies(snapshot: Snapshot, host: str) -> list[Remedy]:
             Remedy(f"If they meet `ovenbird docs requirements#firewall-ports`, run `{command}` on {host}"),
         ]
     return [
-        Remedy(f"On {host}, run `{command}`; this does not interrupt its workloads or routers", command, host),
-        Remedy("If that does not help, check its clock and the firewalls: `ovenbird docs requirements#firewall-ports`"),
+        Remedy(
+            f"If `systemctl status ovenbird` on {host} shows that the agent is not running, run `{command}`; this "
+            "does not interrupt its workloads or routers",
+            command,
+            host,
+        ),
+        Remedy(
+            f"If it is running, it cannot reach the databases: check the clock of {host}, and the firewalls in both "
+            "directions: `ovenbird docs requirements#firewall-ports`"
+        ),
         Remedy(f"Only if its package was removed: install it again, or run `ovenbird host remove {host}`"),
     ]
 
