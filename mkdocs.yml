@@ -148,6 +148,7 @@ nav:
       - Drills: reference/drills.md
       - reference/broken-connections.md
       - reference/compatibility.md
+      - reference/formats.md
       - reference/limits.md
       - reference/known-defects.md
       - reference/upstream-fixes.md
@@ -159,7 +160,7 @@ nav:
   - Explanation:
       - explanation/architecture.md
       - explanation/failover.md
-      - explanation/ip-probes.md
+      - explanation/databases-down.md
       - explanation/connection-replication.md
       - explanation/gateway-modes.md
       - Database HA: explanation/database-ha.md

@@ -20,7 +20,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Database {{ $labels.database }} has no leader. Run `ovenbird status` to see which hosts to bring back."
-          description: "Changes are blocked. Existing traffic and gateway failover by BFD continue, with exceptions: see `ovenbird docs database-ha#traffic-while-the-databases-are-down`."
+          description: "Changes are blocked. Existing traffic and gateway failover by BFD continue, with exceptions: see `ovenbird docs databases-down`."
           page: docs/runbooks/OvenbirdNoLeader.md
 
       - alert: OvenbirdSeveralLeaders
@@ -70,7 +70,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No ovn-northd is active. Run `ovenbird status` to see the state of each instance."
-          description: "Changes do not reach the hosts. Existing traffic continues, with exceptions: see `ovenbird docs database-ha#traffic-while-the-databases-are-down`."
+          description: "Changes do not reach the hosts. Existing traffic continues, with exceptions: see `ovenbird docs databases-down`."
           page: docs/runbooks/OvenbirdNorthdNotActive.md
 
       - alert: OvenbirdControllerNotActive

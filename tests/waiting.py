@@ -17,6 +17,11 @@ DEADLINE_FACTOR = 3.0
 """Deadlines are multiplied by this for busy machines. Only failing checks wait that long."""
 
 
+def exactly(limit_s: float) -> float:
+    """Return the `within_s` for a time that the manual promises, which must not be extended."""
+    return limit_s / DEADLINE_FACTOR
+
+
 async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, every_s: float = 0.05) -> T:
     """Return the first truthy result of `check`.
 

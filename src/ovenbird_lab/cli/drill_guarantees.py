@@ -14,7 +14,17 @@ from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.drill_connections import prepare_own_lab
 from ovenbird_lab.drill.guarantees.ordinary import table as ordinary
-from ovenbird_lab.drill.guarantees.table import CONDITIONS, DEDICATED, EVENTS, LAYOUTS, TWO, Case, Cell, Layout
+from ovenbird_lab.drill.guarantees.table import (
+    CONDITIONS,
+    DEDICATED,
+    EVENTS,
+    LAYOUTS,
+    TWO,
+    UPLINK_LOSSY,
+    Case,
+    Cell,
+    Layout,
+)
 
 _ORDINARY_LABS = tuple(f"{uplink}-{DEDICATED}" for uplink in ordinary.UPLINKS)
 
@@ -65,7 +75,7 @@ def guarantees(
 
     The command builds labs of its own, one after the other, with all gateway modes and services. LAB is an uplink
     (plain, vlan, bond or bgp) and a set of hosts (dedicated, three or two), such as vlan-two. The default is all
-    twelve, which take about eight minutes each. Ordinary events run in plain-dedicated and bgp-dedicated.
+    twelve, which take about ten minutes each. Ordinary events run in plain-dedicated and bgp-dedicated.
     """
     from ovenbird_lab.drill.guarantees.results import publish
     from ovenbird_lab.lab import pacemaker
@@ -103,6 +113,8 @@ def _misfits(
     """Yield the arguments that belong to the other table."""
     if not is_ordinary:
         yield from (f"the event {event} needs --ordinary" for event in events if event not in EVENTS)
+        if not any(_cases(LAYOUTS[lab], conditions, events) for lab in labs or LAYOUTS):
+            yield f"{UPLINK_LOSSY} is not measured with BGP or without the databases, because no router moves for it"
         return
     yield from (
         f"{lab} has no ordinary events; use {' or '.join(_ORDINARY_LABS)}" for lab in labs if lab not in _ORDINARY_LABS
@@ -121,9 +133,16 @@ def _cells(name: str, layout: Layout, conditions: Sequence[str], events: Sequenc
     from ovenbird_lab.drill.guarantees.run import run_case
     from ovenbird_lab.drill.guarantees.site import running_site
 
-    with running_site(name, layout) as site:
-        for condition, event in dict.fromkeys(product(conditions or CONDITIONS, events or EVENTS)):
-            yield from run_case(site, Case(layout=layout, condition=condition, event=event))
+    if cases := _cases(layout, conditions, events):
+        with running_site(name, layout) as site:
+            for case in cases:
+                yield from run_case(site, case)
+
+
+def _cases(layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> list[Case]:
+    chosen = dict.fromkeys(product(conditions or CONDITIONS, events or EVENTS))
+    cases = (Case(layout=layout, condition=condition, event=event) for condition, event in chosen)
+    return [case for case in cases if case.applies]
 
 
 def _ordinary_cells(name: str, layout: Layout, events: Sequence[str]) -> Generator[ordinary.Cell, None, None]:

@@ -132,7 +132,10 @@ class Lab:
             return True
 
     def power_off(self, name: str) -> bool:
-        """Power off a node: kill all its processes at once and keep its disk. Return False if it was already off."""
+        """Power off a node: kill all its processes at once and keep its disk. Return False if it was already off.
+
+        The links are cut first, except those of a central node. Its peers therefore see its connections close.
+        """
         with self.file.locked():
             return self._power_off(self.node(name))
 
@@ -327,9 +330,11 @@ class Lab:
     def _power_off(self, node: Node) -> bool:
         if not node.is_up:
             return False
+        fabric = None if node is self.fabric else self.fabric.init
+        if fabric is not None and not (node.spec and Role.CENTRAL in node.spec.roles):
+            wiring.disconnect(fabric, self.veth_pairs(node))  # the kernel would forward until all processes have exited
         self._kill(node)
-        fabric = self.fabric.init
-        if fabric is not None and node is not self.fabric:
+        if fabric is not None:
             wiring.unplug(fabric, self.veth_pairs(node))
         return True
 

@@ -21,8 +21,9 @@ _V1 = _V2 / "cpu"
 def cpu_tree() -> Path | None:
     """Return the root of the cgroups that can have CPU quotas, if there is one."""
     if (_V1 / "cpu.cfs_quota_us").exists():
-        return _V1
-    return _V2 if "cpu" in read_or_empty(_V2 / "cgroup.subtree_control").split() else None
+        return _V1 if os.access(_V1, os.W_OK) else None
+    has_controller = "cpu" in read_or_empty(_V2 / "cgroup.subtree_control").split()
+    return _V2 if has_controller and os.access(_V2, os.W_OK) else None
 
 
 def cgroup_of(init: Process) -> Path:

@@ -111,6 +111,12 @@ def plug(fabric: Process, veths: Iterable[tuple[VethPair, Process]]) -> None:
         in_network_of(fabric, ["sh", "-c", _script([veth.port for veth, _ in ends])], stdin=_lines(batch)).checked()
 
 
+def disconnect(fabric: Process, veths: Iterable[VethPair]) -> None:
+    """Take switch ports down, which is much faster than deleting them. Missing ones are ignored."""
+    if batch := [f"link set {veth.port} down" for veth in veths]:
+        in_network_of(fabric, ["ip", "-force", "-batch", "-"], stdin=_lines(batch))
+
+
 def unplug(fabric: Process, veths: Iterable[VethPair]) -> None:
     """Delete veth pairs. Missing ones are ignored, because they disappear with a dead node's namespace."""
     batch = [f"link del {veth.port}" for veth in veths]

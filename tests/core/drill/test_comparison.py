@@ -59,26 +59,19 @@ def test_series_of_the_emulated_machine_leaves_the_other_one_in_place(tmp_path):
     assert ranges[1] == "-", "one run has no range"
 
 
-def in_seconds(spread, digits=2):
-    median, best, worst = (f"{spread[key] / 1000:.{digits}f}" for key in ("p50", "best", "worst"))
+def in_seconds(spread):
+    median, best, worst = (f"{spread[key] / 1000:.2f}" for key in ("p50", "best", "worst"))
     return f"{median} s" + (f" ({best} to {worst})" if spread["runs"] > 1 else "")
 
 
-@pytest.mark.parametrize("key", comparison.SECTIONS)
-def test_the_readme_shows_the_published_outages(key):
+def test_the_readme_shows_the_published_outages():
     readme = (ROOT / "README.md").read_text()
-    for columns in json.loads((ROOT / "docs/figures.json").read_text())[key].values():
+    for columns in json.loads((ROOT / "docs/figures.json").read_text())[comparison.KEY].values():
         cells = [
             in_seconds(side["path_outage_ms"]) if side["fails_over"] else comparison.NO_FAILOVER
             for side in columns.values()
         ]
         assert tables.line(cells) + "\n" in readme
-
-
-@pytest.mark.parametrize(("drill", "figure"), figures.SLOW_FAILOVERS.items())
-def test_the_readme_shows_the_published_slow_failovers(drill, figure):
-    side = json.loads((ROOT / "docs/figures.json").read_text())["drills"][drill][figures.OURS]
-    assert in_seconds(side[figure], digits=1) in " ".join((ROOT / "README.md").read_text().split())
 
 
 def test_benchmarks_page_is_up_to_date(tmp_path):

@@ -35,6 +35,7 @@ def test_labs_cover_every_pair_of_uplink_hosts_and_networks():
         cell(outage_ms=10_200),
         cell(survived=7),
         cell(replace(CASE, is_return=True), outage_ms=1200),
+        cell(replace(CASE, condition="no-databases", is_return=True), "gateway-router", outage_ms=11_800),
         replace(cell(), status_error="untrue"),
         replace(cell(replace(CASE, event="drain")), was_refused=True),
     ],
@@ -66,7 +67,24 @@ def test_new_results_replace_only_their_own_cells(tmp_path):
     other = cell(replace(CASE, event="power-loss"))
     publish([cell(outage_ms=None), other], tmp_path)
     publish([cell()], tmp_path)
-    assert read_cells(tmp_path) == [other, cell()]
+    kept, replaced = read_cells(tmp_path)
+    assert (kept, replace(replaced, earlier=())) == (other, cell())
+
+
+def test_page_counts_a_cell_that_has_failed_before_it_passed(tmp_path):
+    for attempt in (cell(outage_ms=None), cell(), cell()):
+        page = publish([replace(attempt, commit="1234abcd")], tmp_path).read_text()
+    (stored,) = read_cells(tmp_path)
+    assert [attempt.failures for attempt in stored.earlier] == [("shared: snat did not resume",), ()]
+    assert f"`{CASE.name}` at 1234abcd: shared: snat did not resume" in page
+
+
+def test_router_that_stays_down_by_a_limit_is_not_counted_as_survived():
+    limited = cell(replace(CASE, condition="no-databases"), "gateway-router", outage_ms=None)
+    page = markdown(
+        [cell(), replace(limited, is_limit_reported=True), cell(replace(CASE, event="ip-dropped"), survived=0)]
+    )
+    assert "| Faults | 1 | 1 | 1 |" in page
 
 
 def test_damaged_results_are_reported_and_kept(tmp_path):

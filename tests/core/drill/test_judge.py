@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from tests.core.drill.judge_support import END_MS, EXPECT, run, stream
 
 from ovenbird_lab.drill.judge.expect import Effect, Expect
@@ -345,3 +346,10 @@ def test_run_fails_if_all_spread_flows_are_affected():
         "all 2 flows were affected, so they were not spread over the gateways",
     )
     assert judge(run(stream((2000, 2600))), EXPECT).measurements.spreading is None
+
+
+@pytest.mark.parametrize(("outage_ms", "outcome"), [(350, Outcome.INVALID), (450, Outcome.PASS)])
+def test_outage_that_is_shorter_than_bfd_allows_makes_the_run_invalid(outage_ms, outcome):
+    record = run(stream((2000, 2000 + outage_ms)))
+    record = replace(record, meta=replace(record.meta, detect_least_ms=400))
+    assert judge(record, replace(EXPECT, waits_for_bfd=True)).outcome is outcome

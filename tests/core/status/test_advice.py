@@ -124,7 +124,7 @@ def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():
 def test_quorum_loss_refers_to_what_stops_and_warns_of_restarts_only_without_sb(lost):
     views = tuple(database(name, (D, U, U)) if name == lost else database(name) for name in ("nb", "sb", "ovenbird"))
     effects = " ".join(diagnoses(healthy(databases=views))[0].effects)
-    assert "database-ha#traffic-while-the-databases-are-down" in effects
+    assert "databases-down" in effects
     assert ("a compute host that reboots" in effects) == (lost == "sb")
 
 

@@ -481,7 +481,7 @@ def test_gateway_loses_power_and_returns(site: Site, has_central: bool) -> None:
         lab.power_on(active.name)
         eventually_sync(lambda: is_bfd_up(compute, active), within_s=120, every_s=1)
     print(f"failover: {failover.gap_s:.3f} s, return: {boot.gap_s:.3f} s")  # noqa: T201
-    assert boot.gap_s <= (MAX_GAP_S if has_central else failover.gap_s)  # see known-defects.md
+    assert boot.gap_s <= (MAX_GAP_S if has_central else failover.gap_s)  # it preempts, as in stock OVN
 
 
 def keys_with(node: Node, peer: Node) -> set:

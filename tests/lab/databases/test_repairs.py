@@ -7,6 +7,7 @@ import socket
 import pytest
 from tests.lab.guest_events import shell
 from tests.lab.labs import CENTRALS_ONLY, await_healthy
+from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird_lab.lab.faults import DiskStall, Kill, Partition
@@ -38,11 +39,13 @@ def test_short_switch_outage_restarts_nothing(lab):
 def test_member_in_a_long_partition_is_not_restarted(lab):
     await_healthy(lab)
     node = next(node for node in lab.nodes.values() if not raft_status(node, "nb").is_leader)
-    server, cut = node.daemon("nb"), Partition(lab=lab, nodes=(node.name,))
+    term, server, cut = raft_status(node, "nb").term, node.daemon("nb"), Partition(lab=lab, nodes=(node.name,))
     cut.inject()
     stays_true(lambda: server.is_alive, for_s=25)
     cut.heal()
     await_healthy(lab)
+    if HAS_PRE_VOTE:
+        assert raft_status(node, "nb").term == term, "its return has caused an election"
 
 
 def test_upgraded_agent_opens_the_listeners_that_an_older_one_had_closed(lab):

@@ -89,19 +89,10 @@ def test_ipv6_trace_succeeds_when_only_one_gateway_knows_the_next_router(bench: 
         ovn-sbctl -- --all destroy MAC_Binding -- create MAC_Binding logical_port=r1_2_gw_public \
             ip='"{packet.target}"' mac="$mac" datapath="$datapath" timestamp=$(date +%s000)"""
     with bench.running(model):
-        eventually_sync(lambda: has_all_bfd_sessions(bench, model), within_s=20)
         for _ in range(20):  # ovn-trace chooses the gateway at random
             bench.central().run(["sh", "-ec", learn], timeout_s=30).checked()
             traced = trace(bench, packet)
             assert any(trace_agrees(traced, packet, each) for each in model.outcomes(packet)), traced
-
-
-def has_all_bfd_sessions(bench: Bench, model: Reference) -> bool:
-    """A host gets its sessions with its first guest, and drops packets for the gateways until they are up."""
-    hosts = {guest.host for guest in model.site.guests.values() if guest.state == "running"}
-    chassis = bench.api.get("/v1/status")["chassis"]
-    has_sessions = hosts <= {one["name"] for one in chassis if one["bfd_up"]}
-    return has_sessions and not any(one["bfd_down"] for one in chassis)
 
 
 def disagreements(bench: Bench, site: Site, dice: random.Random) -> list[str]:

@@ -259,7 +259,7 @@ CASES = (
     Case(
         name="server of conf.db exits",
         lookalike=None,
-        damage=lambda scene: scene.kill(("n1", "ovsdb-server")),  # on a gateway, see known-defects.md
+        damage=lambda scene: scene.kill(("n1", "ovsdb-server")),  # a gateway would fail over, and preempt
         actions=("n1: start ovsdb-server",),
         stopped=ALL,
     ),

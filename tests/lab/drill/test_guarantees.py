@@ -37,7 +37,8 @@ def cases_of(layout):
             marks.append(pytest.mark.ci)
         for event in EVENTS:
             case = Case(layout=layout, condition=condition, event=event)
-            yield pytest.param(case, id=case.name.replace(" ", "-"), marks=marks)
+            if case.applies:
+                yield pytest.param(case, id=case.name.replace(" ", "-"), marks=marks)
 
 
 @pytest.mark.parametrize("case", [case for layout in LAYOUTS.values() for case in cases_of(layout)])

@@ -169,7 +169,7 @@ def test_replacing_a_target_keeps_the_outbound_connections_of_both_workloads(sit
 @pytest.mark.parametrize("target", ["vm1", "vm2"])
 def test_fragmented_udp_reply_comes_from_the_load_balancer(site: Site, target: str) -> None:
     if site.datapath() != "system":
-        pytest.skip("the userspace datapath cannot match the ports of fragments: limits.md#fragments")
+        pytest.skip("the userspace datapath cannot match the ports of fragments: userspace-datapath.md#fragments")
     listener = {"port": PORT, "targets": [{"port": target}]}
     apply(
         site, "LoadBalancer", "large", {"network": "public", "address": UDP_VIP, "protocol": "udp", "ports": [listener]}

@@ -66,7 +66,12 @@ def test_gateway_announces_its_address_to_hosts_that_learned_it_from_its_uplink(
     (route,) = json.loads(n1.run(["ip", "-json", "route", "get", g1.address]).stdout)
     n1.run(["ip", "neigh", "replace", g1.address, "dev", route["dev"], "lladdr", uplink_mac, "nud", "stale"]).checked()
     restart_agent(g1)
-    eventually_sync(lambda: uplink_mac not in n1.run(["ip", "neigh", "show", g1.address]).stdout, within_s=20)
+
+    def has_other_mac() -> bool:
+        neighbors = json.loads(n1.run(["ip", "-json", "neigh", "show", g1.address]).stdout)
+        return any(neighbor.get("lladdr", uplink_mac) != uplink_mac for neighbor in neighbors)
+
+    eventually_sync(has_other_mac, within_s=20)
     await_healthy(site.lab)
 
 

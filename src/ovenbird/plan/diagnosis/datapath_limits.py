@@ -68,7 +68,7 @@ def fragment_findings(view: InventoryView, userspace_hosts: Sequence[str]) -> It
             message=f"with the userspace datapath, fragments of UDP datagrams larger than the MTU do not pass "
             f"{first_few(affected)}",
             hint="if workloads need such datagrams, use the kernel datapath, or a rule without 'ports' (for IPv6, "
-            "without 'protocol') and a floating IP; see `ovenbird docs limits#fragments`",
+            "without 'protocol') and a floating IP; see `ovenbird docs userspace-datapath#fragments`",
         )
 
 
@@ -142,5 +142,5 @@ def recirculation_findings(
             subject=first_few(sorted(userspace_gateways)),
             message="the userspace datapath can drop traffic from workloads to the cluster's own floating IPs and load "
             f"balancers if it {' or '.join(cases)}",
-            hint="use the kernel datapath or internal addresses; see `ovenbird docs limits#userspace-datapath`",
+            hint="use the kernel datapath or internal addresses; see `ovenbird docs userspace-datapath#recirculation`",
         )

@@ -10,6 +10,6 @@ from ovenbird.plan.status.impact.autonomy import CentralDependency
 
 def yield_findings(dependencies: Iterable[CentralDependency]) -> Iterator[Weakness]:
     """Yield one warning for each cause."""
-    hint = "see `ovenbird docs failover#without-a-controller`"
+    hint = "see `ovenbird docs databases-down#yielding`"
     for dependency in dependencies:
         yield warning("gateway.cannot_yield", dependency.gateways[0], dependency.message, hint)

@@ -7,9 +7,7 @@ from enum import Enum
 
 UNKNOWN_GRACE_S = 15.0
 """A measurement may be missing for this long, as after a start or a change, before it degrades the cluster."""
-TRAFFIC_CONTINUES = (
-    "existing traffic continues, with exceptions (ovenbird docs database-ha#traffic-while-the-databases-are-down)"
-)
+TRAFFIC_CONTINUES = "existing traffic continues, with exceptions (ovenbird docs databases-down)"
 """For an outage of the databases or ovn-northd."""
 
 

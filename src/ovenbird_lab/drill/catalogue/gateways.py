@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.script import (
@@ -65,9 +66,11 @@ It keeps answering until the link returns a second later and it learns of the fa
 """
 RESCHEDULED = {**NORTH_SOUTH, "spread-*": RESCHEDULED_MS, "mode-*": RESCHEDULED_MS}
 SPREAD = {**NORTH_SOUTH, "spread-*": FAILOVER_MS, "mode-*": FAILOVER_MS}
+_FAILOVER = Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=2500.0)
+_BY_BFD = replace(_FAILOVER, waits_for_bfd=True)
 _gateway = partial(
     Drill,
-    expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=2500.0),
+    expect=_FAILOVER,
     needs=PAIR,
     detector=Detector.BFD,
     returns=Return.GATEWAY,
@@ -113,11 +116,13 @@ GATEWAYS: tuple[Drill, ...] = (
         name="gateway-power-off",
         what="the active gateway loses power for 10 s",
         steps=once("power-off", "gateway-active", hold_s=10),
+        expect=_BY_BFD,
     ),
     _gateway(
         name="gateway-tunnel-cut",
         what="the active gateway's tunnels are cut for 10 s while its uplink stays up",
         steps=once("partition", "gateway-active", hold_s=10, plane="data"),
+        expect=_BY_BFD,
     ),
     _gateway(
         name="gateway-isolated",
@@ -147,7 +152,7 @@ GATEWAYS: tuple[Drill, ...] = (
             Hold(20.0),
             Heal(),
         ),
-        expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=PLANNED_MS),
+        expect=replace(_BY_BFD, return_outage_ms=PLANNED_MS),
         # SB is off too and never records the failover, so only ARP shows it and no failback can be observed.
         returns=Return.HEALTHY,
         return_timeout_s=120.0,

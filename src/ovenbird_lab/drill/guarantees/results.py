@@ -1,4 +1,7 @@
-"""Stores the measured cells, one JSON line each, so that any part of the table can be measured again."""
+"""Stores the measured cells, one JSON line each, so that any part of the table can be measured again.
+
+A cell that is measured again keeps the failures of its earlier attempts.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from ovenbird.process.atomic_file import write_atomically
 from ovenbird_lab.drill.guarantees.ordinary import table as ordinary
 from ovenbird_lab.drill.guarantees.ordinary.page import section
 from ovenbird_lab.drill.guarantees.page import markdown
-from ovenbird_lab.drill.guarantees.table import Case, Cell, Impact, Layout
+from ovenbird_lab.drill.guarantees.table import Attempt, Case, Cell, Impact, Layout
 
 RESULTS, ORDINARY_RESULTS, PAGE = "guarantees.jsonl", "ordinary-events.jsonl", "what-survives-what.md"
 T = TypeVar("T", Cell, ordinary.Cell)
@@ -61,7 +64,10 @@ def publish(cells: Collection[Cell | ordinary.Cell], folder: Path) -> Path:
 
 def _merge(file: Path, parse: Callable[[str], T], cells: Collection[T]) -> None:
     if cells:
-        merged = {cell.case.name: cell for cell in (*_read(file, parse), *cells)}
+        merged = {cell.case.name: cell for cell in _read(file, parse)}
+        for cell in cells:
+            replaced = merged.get(cell.case.name)
+            merged[cell.case.name] = cell.after(replaced) if isinstance(cell, Cell) and replaced else cell
         lines = (json.dumps(asdict(merged[name]), separators=(",", ":")) + "\n" for name in sorted(merged))
         write_atomically(file, "".join(lines))
 
@@ -76,4 +82,5 @@ def _cell(line: str) -> Cell:
     stored = json.loads(line)
     case = Case(**stored["case"] | {"layout": Layout(**stored["case"]["layout"])})
     routers = {router: Impact(**impact) for router, impact in stored["routers"].items()}
-    return Cell(**stored | {"case": case, "routers": routers})
+    earlier = tuple(Attempt(**each | {"failures": tuple(each["failures"])}) for each in stored.get("earlier", ()))
+    return Cell(**stored | {"case": case, "routers": routers, "earlier": earlier})

@@ -14,12 +14,22 @@ from ovenbird_lab.drill.connections.run import MIN_AGE_S
 from ovenbird_lab.drill.connections.site import FIRST_PORT, READY_S
 from ovenbird_lab.drill.connections.traffic import Endpoint, survivors
 from ovenbird_lab.drill.guarantees.site import Site
-from ovenbird_lab.drill.guarantees.table import DRAIN, FAULT_LIMIT_MS, NO_DATABASES, Case, Cell, Impact
+from ovenbird_lab.drill.guarantees.table import (
+    DRAIN,
+    FAULT_LIMIT_MS,
+    LOSS_LIMIT_MS,
+    NO_DATABASES,
+    UPLINK_LOSSY,
+    Case,
+    Cell,
+    Impact,
+)
 from ovenbird_lab.drill.guarantees.testbed import TENANTS
-from ovenbird_lab.drill.guarantees.truth import status_error
+from ovenbird_lab.drill.guarantees.truth import is_healthy, status_error
 from ovenbird_lab.drill.load.load import Load
-from ovenbird_lab.drill.record.outage import Record, loss
+from ovenbird_lab.drill.record.outage import Record, loss, until_last_loss
 from ovenbird_lab.drill.report import environment
+from ovenbird_lab.drill.run.cluster_settings import moving_on_loss
 from ovenbird_lab.lab.faults import inject
 from ovenbird_lab.lab.node import Node, Workload
 from ovenbird_lab.lab.topology import OUTSIDE
@@ -49,6 +59,11 @@ class _Window:
 
 def run_case(site: Site, case: Case) -> list[Cell]:
     """Bring about an event under traffic, and undo it. Return its cell, and that of the return if there was one."""
+    with moving_on_loss(site.lab) if case.event == UPLINK_LOSSY else contextlib.nullcontext():
+        return _measure(site, case)
+
+
+def _measure(site: Site, case: Case) -> list[Cell]:
     site.settle()
     is_limit_reported = case.limit is not None and case.limit.cause in site.reported_limits()
     load = Load(site.lab, tuple(site.testbed.streams()), interval_ms=INTERVAL_MS)
@@ -63,6 +78,7 @@ def run_case(site: Site, case: Case) -> list[Cell]:
     for window in windows:
         routers = _impacts(records, window, opened)
         cell = Cell(case=window.case, routers=routers, status_error=window.status_error, machine=environment.summary())
+        cell = replace(cell, commit=environment.commit())
         cells.append(replace(cell, was_refused=len(windows) == 1, is_limit_reported=is_limit_reported))
         opened = window.survived
     return cells
@@ -92,7 +108,9 @@ class _Run:
                 return
             for fault in faults:
                 fault.verify_injected(timeout_s=READY_S)
-            if case.event == DRAIN:
+            if case.event == UPLINK_LOSSY:
+                site.wait_left(timeout_s=LOSS_LIMIT_MS / 1000)
+            if case.event in (DRAIN, UPLINK_LOSSY):
                 site.wait_handed_over()
             yield self._observe(case, began_ns, self._await_traffic(time.time_ns(), case.is_excused))
 
@@ -122,7 +140,8 @@ class _Run:
             status = None
             with contextlib.suppress(OvenbirdError):
                 status = self.site.api.get("/v1/status")
-            if not (error := status_error(status, case, self.site.testbed.victim, stopped)):
+            error = status_error(status, case, self.site.testbed.victim, stopped)
+            if not error or (stopped and is_healthy(status)):  # a later answer cannot make up for that one
                 break
         counts = survivors(self.endpoints, quiet_s=QUIET_S, bulk_bytes=0)
         return _Window(
@@ -161,7 +180,8 @@ def _impacts(records: Sequence[Record], window: _Window, opened: Mapping[str, in
         # An outage that lasts from the event into the return counts from the repair.
         inside = replace(record, sent=[request for request in record.sent if request[1] >= window.began_ns])
         router, _, service = record.name.partition("/")
-        lost_ms = loss(inside, window.began_ns, window.ended_ns).ms
+        is_partial = window.case.event == UPLINK_LOSSY and not window.case.is_return
+        lost_ms = (until_last_loss if is_partial else loss)(inside, window.began_ns, window.ended_ns).ms
         losses.setdefault(router, []).append((record.name in window.silent, lost_ms, service))
     impacts = {}
     for router, services in losses.items():

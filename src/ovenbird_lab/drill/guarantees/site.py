@@ -10,6 +10,7 @@ from functools import partial
 
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout as HostLayout
+from ovenbird.process.waiting import attempts
 from ovenbird_lab.drill.connections.site import READY_S, LabCluster, wait_until
 from ovenbird_lab.drill.guarantees import table
 from ovenbird_lab.drill.guarantees.table import Layout
@@ -17,12 +18,12 @@ from ovenbird_lab.drill.guarantees.testbed import BYSTANDER, Testbed
 from ovenbird_lab.drill.load.testbed import attach, wait_attached
 from ovenbird_lab.drill.report import environment
 from ovenbird_lab.drill.run.cluster_settings import configure
-from ovenbird_lab.lab.faults import Drain, Fault, IpDrop, LinkDown, Partition, PowerOff
+from ovenbird_lab.lab.faults import Drain, Fault, IpDrop, LinkDown, NextHopCut, Partition, PowerOff, UplinkLoss
 from ovenbird_lab.lab.faults.network import SwitchOutage
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import ovenbird_command
 from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.topology import BOND_MEMBERS, ROUTED_INTERFACE, UPLINK_INTERFACE
+from ovenbird_lab.lab.topology import BOND_MEMBERS, OUTSIDE, ROUTED_INTERFACE, UPLINK_INTERFACE
 
 SECOND_PORT = f"{table.ACTIVE_ACTIVE}_2"
 """The only gateway port that is not on the victim."""
@@ -99,6 +100,12 @@ class Site(LabCluster):
                 requested.add(name)
         return not misplaced and len(listed["routers"]) > len(table.ROUTERS)
 
+    def wait_left(self, *, timeout_s: float) -> None:
+        """Wait until no router is on the victim, or until the timeout. The traffic shows which it was."""
+        for _ in attempts(timeout_s, 0.5):
+            if all(port["active"] != self.testbed.victim for port in self.api.get("/v1/gateways")["routers"]):
+                return
+
     def reported_limits(self) -> set[str]:
         """Return the causes for which both `status` and `check` say that a failover needs the central hosts."""
         warnings = {finding["message"] for finding in self.api.get("/v1/check")["findings"]}
@@ -109,7 +116,13 @@ class Site(LabCluster):
         """Return the faults that make up an event."""
         lab, victim = self.lab, self.testbed.victim
         interfaces = _UPLINK_INTERFACES.get(self.testbed.layout.uplink, (UPLINK_INTERFACE,))
+        link = lab.spec.routed_link(victim)
+        no_next_hop = (
+            LinkDown(lab=lab, node=OUTSIDE, interface=link.interface) if link else NextHopCut(lab=lab, node=victim)
+        )
         by_event: dict[str, list[Fault]] = {
+            table.NEXT_HOP_DEAD: [no_next_hop],
+            table.UPLINK_LOSSY: [UplinkLoss(lab=lab, node=victim, percent=table.LOSS_PERCENT)],
             table.POWER_LOSS: [PowerOff(lab=lab, node=victim)],
             table.UPLINK_DOWN: [LinkDown(lab=lab, node=victim, interface=interface) for interface in interfaces],
             table.TUNNELS_CUT: [Partition(lab=lab, nodes=(victim,), plane="data")],

@@ -6,15 +6,17 @@ a result. Where OVN cannot keep the promise, a `Limit` gives the reason, and the
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
 
 UPLINKS = PLAIN, VLAN, BOND, BGP = "plain", "vlan", "bond", "bgp"
 HOSTS = DEDICATED, THREE, TWO = "dedicated", "three", "two"
 CONDITIONS = NORMAL, OTHER_DRAINED, NO_DATABASES = "normal", "other-drained", "no-databases"
 POWER_LOSS, UPLINK_DOWN, TUNNELS_CUT, IP_DROPPED = "power-loss", "uplink-down", "tunnels-cut", "ip-dropped"
-DRAIN = "drain"
-EVENTS = POWER_LOSS, UPLINK_DOWN, TUNNELS_CUT, IP_DROPPED, DRAIN
+NEXT_HOP_DEAD, UPLINK_LOSSY, DRAIN = "next-hop-dead", "uplink-lossy", "drain"
+EVENTS = POWER_LOSS, UPLINK_DOWN, NEXT_HOP_DEAD, TUNNELS_CUT, IP_DROPPED, UPLINK_LOSSY, DRAIN
+LOSS_PERCENT = 20
 GATEWAY_ROUTER, ACTIVE_ACTIVE, FOREIGN = "gateway-router", "active-active", "foreign"
 MODES = "active-standby", "shared", ACTIVE_ACTIVE, GATEWAY_ROUTER
 ROUTERS = (*MODES, FOREIGN)
@@ -22,6 +24,8 @@ ROUTERS = (*MODES, FOREIGN)
 DISTRIBUTED = "distributed"
 """A distributed floating IP needs no gateway, so it is judged apart from its router."""
 FAULT_LIMIT_MS, PLANNED_LIMIT_MS = 10_000, 1000
+LOSS_LIMIT_MS = 45_000
+"""Partial loss is estimated over many seconds. Its outage is the time until the last lost packet."""
 NORTHD_LIMIT_MS = 10_000
 """ovn-northd notices a dead database server only after two inactivity probes. Only a gateway router waits for that."""
 
@@ -92,6 +96,11 @@ class Case:
         return f"{self.layout.name} {self.condition} {self.event}{' return' if self.is_return else ''}"
 
     @property
+    def applies(self) -> bool:
+        """Whether it is a cell of the table. Partial loss moves no router with BGP, or without the databases."""
+        return self.event != UPLINK_LOSSY or (self.layout.uplink != BGP and self.condition != NO_DATABASES)
+
+    @property
     def must_be_refused(self) -> bool:
         """Whether it is a drain that cannot be stored, or that would leave no gateway in service."""
         is_last = self.condition == OTHER_DRAINED and self.layout.hosts != THREE
@@ -102,7 +111,7 @@ class Case:
         """What keeps routers from failing over in this event."""
         if self.condition != NO_DATABASES or self.event == DRAIN:
             return None
-        if self.layout.hosts != DEDICATED and self.event in (UPLINK_DOWN, IP_DROPPED):
+        if self.layout.hosts != DEDICATED and self.event in (UPLINK_DOWN, NEXT_HOP_DEAD, IP_DROPPED):
             return WORKLOADS
         return PAIR if (self.layout.hosts, self.event) == (TWO, TUNNELS_CUT) else PINNED
 
@@ -115,6 +124,8 @@ class Case:
         is_central_lost = self.event == POWER_LOSS and self.layout.hosts != DEDICATED and not self.is_return
         if router == GATEWAY_ROUTER and is_central_lost:
             return NORTHD_LIMIT_MS + FAULT_LIMIT_MS
+        if self.event == UPLINK_LOSSY and router != DISTRIBUTED and not self.is_return:
+            return LOSS_LIMIT_MS
         is_planned = self.event == DRAIN or (self.is_return and self.condition != NO_DATABASES)
         return PLANNED_LIMIT_MS if is_planned or router == DISTRIBUTED else FAULT_LIMIT_MS
 
@@ -137,6 +148,23 @@ class Impact:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Attempt:
+    """An earlier result of a case."""
+
+    commit: str
+    machine: str
+    failures: Sequence[str]
+
+
+class Result(Enum):
+    """How a cell counts."""
+
+    SURVIVED = "survived"
+    LIMITED = "down by a known limit"
+    FAILED = "failed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Cell:
     """The result of one case."""
 
@@ -149,6 +177,23 @@ class Cell:
     """Whether `status` and `check` had reported the case's limit."""
     machine: str = ""
     """When and on what it was measured."""
+    commit: str = ""
+    earlier: Sequence[Attempt] = ()
+    """The results that this one has replaced, oldest first."""
+
+    @property
+    def result(self) -> Result:
+        """Whether all routers had traffic in time, some stayed down as the cluster had said, or neither."""
+        if any(self.failures()):
+            return Result.FAILED
+        outages = ((impact.outage_ms, self.case.outage_limit_ms(router)) for router, impact in self.routers.items())
+        is_down = any(outage_ms is None or outage_ms > limit_ms for outage_ms, limit_ms in outages)
+        return Result.LIMITED if is_down else Result.SURVIVED
+
+    def after(self, replaced: Cell) -> Cell:
+        """Return this cell with the attempts of the one that it replaces."""
+        attempt = Attempt(commit=replaced.commit, machine=replaced.machine, failures=tuple(replaced.failures()))
+        return replace(self, earlier=(*replaced.earlier, attempt))
 
     def failures(self) -> Iterator[str]:
         """Yield what contradicts the expectation."""
@@ -160,10 +205,10 @@ class Cell:
         if self.status_error:
             yield self.status_error
         for router, impact in self.routers.items():
-            if impact.outage_ms is None:
-                if case.is_return or not case.is_excused(router):
-                    yield f"{router}: {impact.service} did not resume"
-            elif impact.outage_ms > case.outage_limit_ms(router) and not case.is_excused(router):
+            must_resume = case.is_return or not case.is_excused(router)
+            if must_resume and impact.outage_ms is None:
+                yield f"{router}: {impact.service} did not resume"
+            elif must_resume and (impact.outage_ms or 0) > case.outage_limit_ms(router):
                 yield f"{router}: {impact.service} stopped for {impact.outage_ms} ms"
             if case.keeps_connections(router) and impact.survived < impact.connections:
                 yield f"{router}: {impact.connections - impact.survived} of {impact.connections} connections broke"

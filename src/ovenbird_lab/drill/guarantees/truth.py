@@ -9,17 +9,21 @@ from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird_lab.drill.guarantees.table import DRAIN, NO_DATABASES, OTHER_DRAINED, Case
 
 
+def is_healthy(status: Mapping[str, Any] | None) -> bool:
+    """Return whether a central host has responded with HEALTHY."""
+    return status is not None and status["verdict"] == "healthy"
+
+
 def status_error(status: Mapping[str, Any] | None, case: Case, victim: str, stopped: Collection[str]) -> str:
     """Return what is untrue in a status, or "". `stopped` are the routers whose traffic does not flow.
 
     The status is None if no central host has responded. After a return, the databases are up again.
     """
-    is_healthy = status is not None and status["verdict"] == "healthy"
     if case.condition == NO_DATABASES and not case.is_return:
-        return "the status was HEALTHY without the databases" if is_healthy else ""
+        return "the status was HEALTHY without the databases" if is_healthy(status) else ""
     if status is None or status["routers"] is None:
         return "the status did not show the routers"
-    if is_healthy and stopped:
+    if is_healthy(status) and stopped:
         return f"the status was HEALTHY while {min(stopped)} was down"
 
     has_left = not (case.is_return or case.must_be_refused)

@@ -45,6 +45,8 @@ class Expect:
     """TCP connections that are known to break. They have no limit and are excluded from the run's totals."""
     moves: bool = False
     """Whether the fault must hit the router's active gateway and cause a failover."""
+    waits_for_bfd: bool = False
+    """Whether nothing can notice the fault before BFD does. A shorter outage shows that the fault was too gentle."""
     settles_s: float | None = None
     """From this long after the fault until it is healed, the router must stay where it is and lose no packets."""
     failovers: tuple[str, ...] = ()

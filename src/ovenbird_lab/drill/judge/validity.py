@@ -6,7 +6,7 @@
   nothing ran. The kernel reports the loss of a single CPU as steal time. This applies only to labs: a live drill has
   one probe, and its host may itself be slow.
 - The injector verifies that the fault took effect. The recorded cluster state must show that the target was the right
-  one and that another host took over.
+  one and that another host took over. The outage must not be shorter than the timers allow.
 - The record must contain evidence for every invariant.
 
 Pure functions of the record.
@@ -67,7 +67,7 @@ def invalid_reasons(record: RunRecord, expect: Expect, outages: Mapping[str, Gap
         if not window.verified
     ]
     reasons += [*inconsistencies(record), *_machine_stall(record), *_insufficient_load(record)]
-    reasons += _missing_impact(record, expect, outages)
+    reasons += _missing_impact(record, expect, outages) or _impossible_outage(record, expect, outages)
     if not record.meta.baseline:  # for stock OVN, only packets are evaluated
         reasons += _missing_gateway_failover(record) if expect.moves else []
         reasons += _missing_leader_failover(record, expect.failovers)
@@ -114,6 +114,14 @@ def _missing_impact(record: RunRecord, expect: Expect, outages: Mapping[str, Gap
     write_ms = gap.ms if (gap := write_gap(record)) is not None else 0.0
     if expect.effect is Effect.WRITES and write_ms < least_ms:
         return [f"the fault had no measurable impact: the largest write gap was {write_ms:.0f} ms"]
+    return []
+
+
+def _impossible_outage(record: RunRecord, expect: Expect, outages: Mapping[str, Gap]) -> list[str]:
+    """Return a reason if the traffic was back before BFD could have noticed the fault."""
+    worst_ms, least_ms = max((gap.ms for gap in outages.values()), default=0.0), record.meta.detect_least_ms
+    if expect.waits_for_bfd and worst_ms < least_ms:
+        return [f"the outage of {worst_ms:.0f} ms is impossible: BFD needs at least {least_ms:.0f} ms"]
     return []
 
 

@@ -96,6 +96,13 @@ def loss(record: Record, start_ns: int, end_ns: int) -> Gap:
     return worst
 
 
+def until_last_loss(record: Record, start_ns: int, end_ns: int) -> Gap:
+    """Return the period from the start of the window to its last lost request."""
+    answered = {seq for seq, _ in record.received}
+    lost_ns = (at_ns for seq, at_ns in record.sent if start_ns <= at_ns <= end_ns and seq not in answered)
+    return Gap(start_ns=start_ns, end_ns=max(lost_ns, default=start_ns))
+
+
 def _sent_ns(request: tuple[int, int]) -> int:
     return request[1]
 

@@ -136,6 +136,8 @@ class Meta:
     """When the cluster had recovered, or None if it timed out or recovery does not apply."""
     detect_limit_ms: float = 0.0
     """The detection time that follows from the relevant timers."""
+    detect_least_ms: float = 0.0
+    """The shortest time in which the cluster's BFD can notice a fault: one interval less than its detection time."""
     announced: Sequence[str] = ()
     """Regular expressions for the ERR and EMER lines that the drill is expected to cause."""
     versions: Mapping[str, str] = field(default_factory=dict)

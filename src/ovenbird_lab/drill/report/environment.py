@@ -51,6 +51,22 @@ def summary() -> str:
     return f"{time.strftime('%F', time.gmtime())} with {software}, on {facts['processors']} shared cores"
 
 
+def commit() -> str:
+    """Return the commit of the checkout that is running, with `-dirty` after changes, or else the version."""
+    source = Path(__file__).parents[3]
+    if not (source.parent / ".git").exists():
+        return __version__
+    git = ["git", "--no-optional-locks", "-c", "safe.directory=*", "-C", str(source)]
+    try:
+        head, changes = (
+            subprocess.run([*git, *words], capture_output=True, text=True, timeout=VERSION_TIMEOUT_S, check=True).stdout
+            for words in (["rev-parse", "--short=8", "HEAD"], ["status", "--porcelain", "--", "."])
+        )
+    except (OSError, subprocess.SubprocessError):
+        return UNKNOWN
+    return head.strip() + ("-dirty" if changes else "")
+
+
 def _version_of(*argv: str) -> str:
     try:
         output = subprocess.run(argv, capture_output=True, text=True, timeout=VERSION_TIMEOUT_S, check=False).stdout

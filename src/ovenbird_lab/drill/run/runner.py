@@ -237,6 +237,7 @@ async def _measure(
         same_timers=stock is not None and stock.same_timers,
         started_ns=started_ns,
         detect_limit_ms=limit_ms,
+        detect_least_ms=lab.spec.cluster().bfd.detect_ms * (1 - 1 / lab.spec.cluster().bfd.mult),
         writes_sent=sent,
         writes_acked=acked,
         computing=observers.computing.bursts(

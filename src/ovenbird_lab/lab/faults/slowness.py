@@ -32,7 +32,7 @@ class CpuQuota(Fault):
         if not 1 <= self.percent <= 100:
             raise UserError(f"percent must be from 1 to 100, not {self.percent:g}", subject=self.node)
         if throttling.cpu_tree() is None:
-            return "it requires the cgroup CPU controller"
+            return "it requires the cgroup CPU controller, mounted read-write"
         if throttling.cgroup_of(self.lab.node(self.node).require_init()).exists():
             return "the node already has a quota"
         return None if self._processes() else "the node runs no daemon"

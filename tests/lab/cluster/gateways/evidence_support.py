@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.lab.cluster.site import Site
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, exactly
 
-NAMED_WITHIN_S = 30
+NAMED_WITHIN_S = exactly(30)
 
 
 def reported(site: Site, rule: str, subject: str) -> str:

@@ -9,13 +9,14 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons
 from tests.lab.cluster.site import DECLARED, DISTRIBUTED, DUAL_PUBLIC, FLOATING, R1, VLAN, Site
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, exactly
 
+from ovenbird.plan.objects.names import gateway_group
 from ovenbird_lab.lab.faults import Stop
 
 pytestmark = pytest.mark.lab
 
-WITHIN_S = 30
+WITHIN_S = exactly(30)
 INTRUDER = "02:00:00:00:0b:ad"
 BALANCED = "172.16.0.156"
 
@@ -77,10 +78,13 @@ def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Si
         assert site.cli("wait").status == 0
         stale = eventually_sync(lambda: site.active("twice"), within_s=10)
         successor = site.standby("twice")
+        assert site.cli("pause", "--for", "5m", "--reason", "priorities are set by hand").status == 0
         frozen = [Stop(lab=site.lab, node=stale, daemon=name) for name in ("agent", "ovn-controller")]
         for fault in frozen:
             fault.inject()
-        site.cli("gateway", "move", "twice", "--to", successor, "--force")
+        # The controller would not move a router away from a gateway that cannot follow.
+        promote = ("ha-chassis-group-add-chassis", gateway_group("twice"), successor, "32767")
+        site.central().run(["ovn-nbctl", "--no-leader-only", *promote]).checked()
         (found,) = eventually_sync(
             lambda: [one for one in reasons(site) if one["subject"] == "Router/twice"], within_s=WITHIN_S, every_s=0.5
         )
@@ -93,6 +97,7 @@ def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Si
             fault.heal()
         eventually_sync(lambda: not reasons(site), within_s=WITHIN_S, every_s=0.5)
     finally:
+        site.cli("resume")
         site.delete(("Router", "twice"))
 
 

@@ -12,6 +12,7 @@ from ovenbird.controller.events import GATEWAY_HANDED_OVER
 from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 from ovenbird_lab.lab.faults import CpuQuota, Kill, NextHopCut, Partition, PowerOff
 from ovenbird_lab.lab.node import start_agent
+from ovenbird_lab.lab.throttling import cpu_tree
 
 pytestmark = pytest.mark.lab
 
@@ -134,6 +135,7 @@ def many_routers(whole):
     whole.delete(*(("Router", name) for name in names))
 
 
+@pytest.mark.skipif(cpu_tree() is None, reason="CPU quotas need a writable cgroup, which a container lacks")
 @pytest.mark.usefixtures("many_routers")
 @pytest.mark.parametrize("slow", ["sender", "new gateway", "old gateway"])
 def test_planned_move_takes_longer_and_loses_nothing_if_a_host_is_slow(breakable, slow):

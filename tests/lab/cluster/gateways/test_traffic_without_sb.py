@@ -1,6 +1,6 @@
 """What continues and what stops while no SB member is reachable, measured with real packets.
 
-Each case is a row of the table in docs/explanation/database-ha.md#traffic-while-the-databases-are-down.
+Each case is a row of the table in docs/explanation/databases-down.md.
 """
 
 from __future__ import annotations

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import re
 import signal
+import time
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, Site
 from tests.lab.labs import Topology
+from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.model.cluster import Database
@@ -122,9 +124,12 @@ def test_partitioned_member_refuses_clients_until_it_returns(breakable: Site) ->
     status, fault = nb_follower(breakable)
     timer_s = status().election_timer_ms / 1000
     assert answers_reads(breakable, *fault.nodes)
+    term, began_s = status().term, time.monotonic()
     fault.inject()
     eventually_sync(lambda: not answers_reads(breakable, *fault.nodes), within_s=10 * timer_s)
     stays_true(lambda: not answers_reads(breakable, *fault.nodes), for_s=8 * timer_s)
+    # Without pre-vote, a stock server holds one election for each timer.
+    assert status().term - term <= (0 if HAS_PRE_VOTE else 1 + (time.monotonic() - began_s) / timer_s)
     fault.heal()
     eventually_sync(lambda: status().is_serving and answers_reads(breakable, *fault.nodes), within_s=30)
 
