@@ -170,4 +170,5 @@ nav:
   - Contributing:
       - development.md
       - testing.md
+      - releasing.md
       - adr/index.md

@@ -54,6 +54,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "other_systems wheel": lambda _: (_host("bookworm"), wheels("bookworm")),
     "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
     "package": lambda release: (build(release), root_of(release)),
+    "release": lambda _: (_host("trixie"), build("bookworm")),
     "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
     "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
     "tutorial": lambda _: (build("trixie"), root_of("trixie")),

@@ -242,6 +242,7 @@ OTHERS = (
     replace(_hosts("", "production_layout", "::test_recovery"), name="lab-site-recovery"),
     _hosts("manual", "manual"),
     _hosts("tutorial", "tutorial"),
+    _hosts("release", "release"),
     _hosts("access", "access debian_service machine priority"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),

@@ -56,6 +56,16 @@ def oldest_libc(site: Path) -> str:
     return f"2.{max((min(map(int, minors)) for minors in wheels if minors), default=17)}"
 
 
+def versions(site: Path) -> list[tuple[str, str]]:
+    """Return the name and the version of each library, including the OpenSSL that is linked into cryptography."""
+    found = (Distribution.at(directory).metadata for directory in site.glob("*.dist-info"))
+    (binding,) = site.glob("cryptography/hazmat/bindings/_rust*.so")
+    openssl = re.search(rb"OpenSSL (\d+\.\d+\.\d+) \d", binding.read_bytes())
+    if openssl is None:
+        raise SystemExit(f"cannot find the version of OpenSSL in {binding}")
+    return sorted([*((metadata["Name"], metadata["Version"]) for metadata in found), ("OpenSSL", openssl[1].decode())])
+
+
 def licenses(site: Path) -> Iterator[str]:
     """Yield the name and the license texts of each library, for the package's copyright file."""
     for directory in sorted(site.glob("*.dist-info")):

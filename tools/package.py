@@ -7,22 +7,25 @@ from __future__ import annotations
 
 import gzip
 import hashlib
+import math
+import os
 import shutil
 import subprocess
 import sysconfig
 import tempfile
+import tomllib
 import zipfile
 from dataclasses import dataclass
-from datetime import UTC, datetime
-from email.parser import HeaderParser
+from datetime import datetime
 from email.utils import format_datetime
 from pathlib import Path
+from typing import Any
 
 import click
 from hatchling.builders.wheel import WheelBuilder
 from tools import libraries
 from tools.man_page import man_page
-from tools.version import CHECKOUT, TIME_FORMAT
+from tools.version import CHECKOUT, build_time
 
 from ovenbird.cli.completion import script
 from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
@@ -46,16 +49,12 @@ class Build:
     release: str
     root: Path
     libraries: Path
+    time: datetime
 
     @property
     def version(self) -> str:
         """The wheel's version, with the Debian release appended."""
         return f"{self.wheel.name.split('-')[1]}+{self.release}"
-
-    @property
-    def time(self) -> datetime:
-        """The timestamp of the sources, which is the fourth component of the version."""
-        return datetime.strptime(self.wheel.name.split("-")[1].split(".")[3], TIME_FORMAT).replace(tzinfo=UTC)
 
     def place(self, path: Path | str) -> Path:
         """Return the path of an installed file within the package's tree, and create its directory."""
@@ -80,12 +79,12 @@ def main(targets: tuple[str, ...], directory: Path) -> None:
     """
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
-        (wheel,) = map(Path, WheelBuilder(str(CHECKOUT)).build(directory=work, versions=["standard"]))
+        wheel = build_wheel(Path(work))
         for target in dict.fromkeys(targets or ("wheel", "deb12", "deb13", *_for_this_system())):
             if target == "wheel":
                 built, pattern = wheel, "ovenbird-*.whl"
             else:
-                built = _package(Build(wheel, target, Path(work, target), libraries.installed(PYTHON[target])))
+                built = build_package(wheel, target, Path(work))
                 pattern = f"ovenbird_*+{built.name.partition('+')[2]}"
             for earlier in directory.glob(pattern):
                 earlier.unlink()
@@ -99,7 +98,29 @@ def _for_this_system() -> list[str]:
     return [target for target, version in PYTHON.items() if version == python]
 
 
-def _package(build: Build) -> Path:
+def contact() -> tuple[str, str]:
+    """Return the maintainer's address and the homepage from pyproject.toml. Each is "" until it is filled in."""
+    project = _project()
+    return project["maintainers"][0].get("email", ""), project["urls"].get("Homepage", "")
+
+
+def _project() -> Any:
+    return tomllib.loads((CHECKOUT / "pyproject.toml").read_text("utf-8"))["project"]
+
+
+def _maintainer() -> str:
+    return f"{_project()['maintainers'][0]['name']} <{contact()[0] or 'ovenbird@localhost'}>"  # Debian needs an address
+
+
+def build_wheel(directory: Path) -> Path:
+    """Build the wheel in a directory."""
+    (wheel,) = WheelBuilder(str(CHECKOUT)).build(directory=str(directory), versions=["standard"])
+    return Path(wheel)
+
+
+def build_package(wheel: Path, target: str, work: Path) -> Path:
+    """Build a Debian package in a scratch directory. The same sources give the same bytes."""
+    build = Build(wheel, target, work / target, libraries.installed(PYTHON[target]), build_time())
     _install_python(build)
     for path, text in files(f"{PACKAGE_HOME}/bin/python3", PACKAGE_HOME, _UNITS).items():
         build.write(path, text, executable=is_program(path))
@@ -112,7 +133,10 @@ def _package(build: Build) -> Path:
     _install_control(build, architecture)
     _run("chmod", "-R", "u=rwX,go=rX", build.root)
     package = build.root.with_name(f"ovenbird_{build.version}_{architecture}.deb")
-    _run("dpkg-deb", "--root-owner-group", "--build", build.root, package)
+    time_s = int(build.time.timestamp())
+    for path in (build.root, *build.root.rglob("*")):
+        os.utime(path, (time_s, time_s), follow_symlinks=False)
+    _run("env", f"SOURCE_DATE_EPOCH={time_s}", "dpkg-deb", "--root-owner-group", "--build", build.root, package)
     return package
 
 
@@ -121,6 +145,9 @@ def _install_python(build: Build) -> None:
     site = build.place(PACKAGE_HOME / f"lib/python{python}/site-packages")
     shutil.copytree(build.libraries, site)
     shutil.rmtree(site / "bin", ignore_errors=True)
+    for record in site.glob("*.dist-info/RECORD"):  # the deleted scripts named the Python that installed them
+        lines = record.read_text("utf-8").splitlines(keepends=True)
+        record.write_text("".join(line for line in lines if not line.startswith("../")), "utf-8")
     with zipfile.ZipFile(build.wheel) as archive:
         archive.extractall(site)
     settings = f"home = /usr/bin\ninclude-system-site-packages = false\nversion = {python}\n"
@@ -131,15 +158,14 @@ def _install_python(build: Build) -> None:
 def _install_documentation(build: Build) -> None:
     for name in ("docs", "examples"):  # in the same directory, because their relative links depend on it
         shutil.copytree(CHECKOUT / name, build.place(_DOC / name))
-    for name in ("README.md", "CHANGELOG.md"):
+    for name in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"):
         shutil.copy(CHECKOUT / name, build.place(_DOC / name))
     build.write("/usr/share/man/man1/ovenbird.1.gz", man_page(build.version, build.time))
     build.write(
         _DOC / "copyright", "\n\n\n".join([_debian("copyright").strip(), *libraries.licenses(build.libraries)]) + "\n"
     )
-    maintainer = HeaderParser().parsestr(_debian("control"))["Maintainer"]
     entry = f"ovenbird ({build.version}) unstable; urgency=medium\n\n  * The changes are in {_DOC}/CHANGELOG.md.\n"
-    build.write(_DOC / "changelog.gz", f"{entry}\n -- {maintainer}  {format_datetime(build.time)}\n")
+    build.write(_DOC / "changelog.gz", f"{entry}\n -- {_maintainer()}  {format_datetime(build.time)}\n")
     build.write("/usr/share/lintian/overrides/ovenbird", _debian("lintian-overrides"))
 
 
@@ -150,7 +176,8 @@ def _install_control(build: Build, architecture: str) -> None:
     values = {
         "@VERSION@": build.version,
         "@ARCHITECTURE@": architecture,
-        "@KIB@": _run("du", "-sk", build.root).split()[0],
+        "@KIB@": str(sum(map(_size_kib, build.root.rglob("*")))),
+        "@MAINTAINER@": _maintainer() + (f"\nHomepage: {homepage}" if (homepage := contact()[1]) else ""),
         "@PYTHON@": f"python3 (>= {python}), python3 (<< {major}.{int(minor) + 1}), {of_libraries}",
     }
     control = _debian("control")
@@ -164,6 +191,11 @@ def _install_control(build: Build, architecture: str) -> None:
     build.write("/DEBIAN/md5sums", "".join(f"{md5}  {name}\n" for name, md5 in sums.items() if name not in conffiles))
     for name in ("preinst", "postinst", "prerm", "postrm"):
         build.write(f"/DEBIAN/{name}", _debian(name), executable=True)
+
+
+def _size_kib(path: Path) -> int:
+    """Return a file's share of Installed-Size, as dpkg-gencontrol counts it."""
+    return math.ceil(path.lstat().st_size / 1024) if path.is_file() else 1
 
 
 def _debian(name: str) -> str:

@@ -1,11 +1,15 @@
-"""The version of a build: the release and the time of its sources in UTC, such as 0.1.0.20261226010433.
+"""The version of a build: a release number, or the last one and the time of the sources, as in 0.2.0.20270226010433.
 
 It has only digits and dots, because agents that are already installed cannot compare anything else. Builds of the same
 sources have the same version, so that hosts may build for themselves. hatchling loads this file (see pyproject.toml).
+
+Sources are a release if they have the digest that `scripts/release --cut` has recorded. Unlike a git tag, that record
+is in every clone and archive, and any later change invalidates it.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 import subprocess
 import sys
@@ -19,17 +23,63 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 CHECKOUT = Path(__file__).resolve().parents[1]
 TIME_FORMAT = "%Y%m%d%H%M%S"
 _DIRECTORIES = ("src", "packaging", "docs", "examples", "tools")
-_FILES = ("pyproject.toml", "requirements.txt", "README.md", "CHANGELOG.md", "LICENSE")
+_FILES = (
+    "pyproject.toml",
+    "requirements.txt",
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "LICENSE",
+)
+_RECORD = "release.txt"
 _MODULE = "src/ovenbird/__init__.py"
 _ASSIGNMENT = re.compile(r'^__version__ = "(.+)"$', re.MULTILINE)
 
 
 def build_version(root: Path = CHECKOUT) -> str:
     """Return the version of a build from this directory."""
-    (release,) = _ASSIGNMENT.findall((root / _MODULE).read_text("utf-8"))
-    time_s, later_commits = _time_of_checkout(root) or (_time_of_archive(root), 0)
-    version = f"{release}.{datetime.fromtimestamp(time_s, UTC):{TIME_FORMAT}}"
+    if release_time(root) is not None:
+        return release_number(root)
+    time_s, later_commits = _time_of_sources(root)
+    version = f"{release_number(root)}.{datetime.fromtimestamp(time_s, UTC):{TIME_FORMAT}}"
     return f"{version}.{later_commits}" if later_commits else version
+
+
+def build_time(root: Path = CHECKOUT) -> datetime:
+    """Return the time that a build gives its files."""
+    return release_time(root) or datetime.fromtimestamp(_time_of_sources(root)[0], UTC)
+
+
+def release_number(root: Path) -> str:
+    """Return the number of the last release."""
+    (number,) = _ASSIGNMENT.findall((root / _MODULE).read_text("utf-8"))
+    return str(number)
+
+
+def release_time(root: Path) -> datetime | None:
+    """Return when these sources were made a release, or None if they are not one."""
+    words = (root / _RECORD).read_text("utf-8").split() if (root / _RECORD).exists() else []
+    if not words or words[-1] != _digest(root):
+        return None
+    return datetime.strptime(words[1], TIME_FORMAT).replace(tzinfo=UTC)
+
+
+def record_release(root: Path, number: str, now: datetime) -> None:
+    """Give the sources this number, and record them as that release."""
+    module = root / _MODULE
+    module.write_text(_ASSIGNMENT.sub(f'__version__ = "{number}"', module.read_text("utf-8")), "utf-8")
+    (root / _RECORD).write_text(f"{number} {now:{TIME_FORMAT}} {_digest(root)}\n", "utf-8")
+
+
+def _digest(root: Path) -> str:
+    files = sorted(str(path.relative_to(root)) for path in sources(root) if path.is_file())
+    lines = (f"{hashlib.sha256((root / name).read_bytes()).hexdigest()} {name}\n" for name in files)
+    return hashlib.sha256("".join(lines).encode()).hexdigest()
+
+
+def _time_of_sources(root: Path) -> tuple[int, int]:
+    return _time_of_checkout(root) or (_time_of_archive(root), 0)
 
 
 def _time_of_checkout(root: Path) -> tuple[int, int] | None:

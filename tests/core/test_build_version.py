@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import subprocess
+from datetime import UTC, datetime
 from itertools import pairwise
 from pathlib import Path
 
+import click
 import pytest
 from packaging.version import Version
 from tests.waiting import eventually_sync
+from tools.release import cut
 from tools.version import build_version
 
 from ovenbird.model.versions import is_older
@@ -43,6 +46,7 @@ def root(tmp_path: Path) -> Path:
     (made / "src/ovenbird").mkdir(parents=True)
     (made / "src/ovenbird/__init__.py").write_text('__version__ = "0.1.0"\n')
     (made / "src/ovenbird/other.py").touch()
+    (made / "CHANGELOG.md").write_text("## [Unreleased]\n")
     git(made, "init")
     commit(made, TIME_S)
     return made
@@ -85,3 +89,25 @@ def test_a_shallow_clone_and_an_archive_have_their_commits_version(root: Path, t
     assert build_version(root / "archive") == version
     (root / "archive/src/ovenbird/other.py").touch()
     assert_ascending(version, build_version(root / "archive"))
+
+
+def test_release_has_a_plain_number_between_the_builds_before_and_after_it(root: Path, tmp_path: Path):
+    before = build_version(root)
+    cut(root, "0.2.0", datetime.fromtimestamp(TIME_S + 30, UTC))
+    assert commit(root, TIME_S + 60) == "0.2.0"
+    assert (root / "CHANGELOG.md").read_text() == "## [0.2.0] - 2023-11-14\n"
+
+    git(root, "archive", "--prefix=archive/", "--output", tmp_path / "archive.tar", "HEAD")
+    subprocess.run(["tar", "-xf", tmp_path / "archive.tar", "-C", tmp_path], check=True, timeout=60)
+    assert build_version(tmp_path / "archive") == "0.2.0"
+
+    (root / "src/ovenbird/other.py").write_text("# a fix\n")
+    assert_ascending(before, "0.2.0", commit(root, TIME_S + 120), "0.2.1")
+
+
+@pytest.mark.parametrize("number", ["0.1.0", "0.0.9", "0.2", "v0.2.0", "0.02.0"])
+def test_release_that_would_not_rank_higher_is_refused_and_changes_nothing(root: Path, number: str):
+    before = build_version(root)
+    with pytest.raises(click.ClickException, match="cannot follow"):
+        cut(root, number, datetime.now(UTC))
+    assert build_version(root) == before

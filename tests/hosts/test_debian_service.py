@@ -1,6 +1,5 @@
 """On a machine with the package, Ovenbird behaves as an administrator expects of a Debian service."""
 
-import json
 import re
 import time
 
@@ -19,7 +18,9 @@ def host(packages, disks, wires):
     made = Machine("h1", 68, root_with_all("bookworm"), disks / "service", wires, installed=packages("bookworm"))
     try:
         made.boot()
-        made.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
+        said = made.do("sh", "-c", "ovenbird init --uplink ext=eth1 2>&1", timeout_s=120)
+        assert "h1 uses the userspace datapath" in said
+        assert "the addresses of eth0 move to the bridge br-phy" in said
         await_healthy(made)
         yield made
     finally:
@@ -35,13 +36,12 @@ def test_journal_has_the_priority_of_each_line(host):
     host.do("systemctl", "kill", "--signal=KILL", "ovenbird-ovn-northd")
 
     def logged(*options):
-        lines = host.do("journalctl", "--identifier=ovenbird", "--output=cat", "--quiet", since, *options).splitlines()
-        return {(entry["level"], entry["event"]) for entry in map(json.loads, lines)}
+        return host.do("journalctl", "--unit=ovenbird", "--output=cat", "--quiet", since, *options).splitlines()
 
-    eventually_sync(lambda: ("info", "daemon.started") in logged(), within_s=30, every_s=1)
+    eventually_sync(lambda: logged("OVENBIRD_EVENT=daemon.started", "OVENBIRD_DAEMON=ovn-northd"), within_s=30)
     warnings = logged("--priority=warning")
-    assert "daemon.died" in {event for _, event in warnings}
-    assert {level for level, _ in warnings} <= {"warning", "error"}
+    assert any(line.startswith("daemon.died daemon=ovn-northd pid=") for line in warnings)
+    assert not any(line.startswith("daemon.started") for line in warnings)
     await_healthy(host)
 
 
@@ -92,7 +92,18 @@ def test_restart_of_debians_unit_fails_and_names_the_command_that_works(host, un
     host.do("systemctl", "start", unit)
 
 
+def test_host_list_shows_the_datapath(host):
+    bridge_type = host.do("ovs-vsctl", "get", "Bridge", "br-int", "datapath_type")
+    assert host.do("ovenbird", "host", "list").split()[-1] == ("userspace" if "netdev" in bridge_type else "kernel")
+
+
 @pytest.mark.destructive
-def test_debians_units_can_be_restarted_again_after_a_removal(host):
+def test_removal_frees_debians_units_and_the_purge_of_the_last_host_leaves_nothing_running(host):
     host.do("dpkg", "--remove", "ovenbird", timeout_s=120)
     assert host.do("systemctl", "show", "--value", "--property=RefuseManualStop", "openvswitch-switch") == "no\n"
+
+    assert "the cluster no longer exists" in host.do("dpkg", "--purge", "ovenbird", timeout_s=120)
+    eventually_sync(lambda: not host.run("pgrep", "--full", "[o]vn-|[o]vnnb_db|[o]vnsb_|[o]venbird.db").ok, within_s=5)
+    assert host.do("ss", "--no-header", "--listening", "--tcp", "--numeric") == ""
+    assert len(list(host.path("/var/lib/ovn").glob("*.db.removed-*"))) == 2
+    assert not host.path("/etc/ovenbird/monitor-token").exists()

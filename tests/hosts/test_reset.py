@@ -108,8 +108,7 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
     finally:
         for machine in machines:
             if not machine.is_off:
-                lines = machine.run("journalctl", "-u", "ovenbird", "-o", "cat").stdout.splitlines()
-                print(*[line for line in lines if '"level": "info"' not in line][-40:], sep="\n")  # noqa: T201 - on failure
+                print(machine.run("journalctl", "-u", "ovenbird", "-p", "warning", "-n", "40").stdout)  # noqa: T201
         for machine in machines:
             machine.remove()
 

@@ -12,13 +12,14 @@ import random
 import signal
 import socket
 import sys
-import syslog
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from datetime import UTC, datetime
 from typing import Any, Self, TextIO, TypeVar
 
-_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+from ovenbird.process.system.journal import Event, JournalHandler
+
+_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName", "structured"}
 
 
 class JsonLines(logging.Formatter):
@@ -32,26 +33,22 @@ class JsonLines(logging.Formatter):
         """Return one line of JSON."""
         at = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
         line = {"at": at, "level": record.levelname.lower(), "event": record.getMessage(), "node": self._node}
-        line |= {key: value for key, value in vars(record).items() if key not in _STANDARD}
+        line |= _extra(record)
         if record.exc_info:
             line["traceback"] = self.formatException(record.exc_info)
         return json.dumps(line, default=str, ensure_ascii=False)
 
 
-_PRIORITIES = {
-    logging.CRITICAL: syslog.LOG_CRIT,
-    logging.ERROR: syslog.LOG_ERR,
-    logging.WARNING: syslog.LOG_WARNING,
-    logging.INFO: syslog.LOG_INFO,
-}
+def event_of(record: logging.LogRecord) -> Event:
+    """Return the name and the fields of a record's event. The controller's events bring their own."""
+    name, fields = vars(record).get("structured") or (record.getMessage(), _extra(record))
+    if record.exc_info:
+        fields = {**fields, "traceback": logging.Formatter().formatException(record.exc_info)}
+    return name, fields
 
 
-class JournalLines(JsonLines):
-    """Puts the syslog priority before each line, which the journal removes and stores (sd-daemon(3))."""
-
-    def format(self, record: logging.LogRecord) -> str:
-        """Return one line of JSON with its priority."""
-        return f"<{_PRIORITIES.get(record.levelno, syslog.LOG_DEBUG)}>{super().format(record)}"
+def _extra(record: logging.LogRecord) -> dict[str, Any]:
+    return {key: value for key, value in vars(record).items() if key not in _STANDARD}
 
 
 def _is_journal(stream: TextIO) -> bool:
@@ -63,9 +60,9 @@ def _is_journal(stream: TextIO) -> bool:
 
 
 def start_logging(node: str, *, verbose: bool = False) -> None:
-    """Log to standard error: Ovenbird's own events, and warnings and errors of other packages."""
-    handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(JournalLines(node) if _is_journal(sys.stderr) else JsonLines(node))
+    """Log Ovenbird's events and other packages' warnings: to the journal, or else as JSON to standard error."""
+    handler = JournalHandler(event_of) if _is_journal(sys.stderr) else logging.StreamHandler(sys.stderr)
+    handler.setFormatter(JsonLines(node))
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)

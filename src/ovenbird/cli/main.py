@@ -50,7 +50,8 @@ Exit codes:
 
 \b
 Getting started:
-  ovenbird lab up && ovenbird status
+  ovenbird init --uplink ext=eth1    # or, to try it: ovenbird lab up
+  ovenbird status
   ovenbird example quickstart > networks.yaml
   ovenbird plan -f networks.yaml
   ovenbird apply -f networks.yaml --wait

@@ -58,6 +58,18 @@ def read(reference: str) -> str:
     return found[anchor]
 
 
+def headings_with(word: str) -> dict[str, str]:
+    """Return the headings that contain a word or phrase, by the reference that prints their section."""
+    wanted, found = re.compile(rf"(?<!\w){re.escape(word)}", re.IGNORECASE), {}
+    for name, path in pages().items():
+        if name.startswith("adr/"):
+            continue
+        for index, (anchor, text) in enumerate(sections(path.read_text(encoding="utf-8")).items()):
+            if wanted.search(heading := text.partition("\n")[0].lstrip("# ")):
+                found[f"{path.stem}#{anchor}" if index else path.stem] = heading
+    return found
+
+
 def _complete(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
     return sorted(name for name in _pages_by_any_name() if name.startswith(incomplete))
 
@@ -68,8 +80,11 @@ def docs(page: str | None) -> None:
     """Print a page of the manual, or list the pages.
 
     The directory may be left out of PAGE, and PAGE#SECTION prints one section. A path from an alert also works, for
-    example docs/runbooks/OvenbirdNoLeader.md.
+    example docs/runbooks/OvenbirdNoLeader.md. Any other word lists the sections that have it in their heading.
     """
+    if page is not None and page not in _pages_by_any_name() and (found := headings_with(page)):
+        click.echo(wrapped_table(["section", "heading"], list(map(list, found.items()))))
+        return
     if page is not None:
         click.echo(read(page).rstrip("\n"))
         return

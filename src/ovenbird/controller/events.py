@@ -97,7 +97,7 @@ class Events:
         level = logging.WARNING if name in _WARNINGS else logging.INFO
         if _LOG.isEnabledFor(level):
             text = " ".join(f"{key}={value!r}" for key, value in fields.items())
-            _LOG.log(level, "%s node=%s %s", name, self.node, text)
+            _LOG.log(level, "%s node=%s %s", name, self.node, text, extra={"structured": (name, fields)})
 
     def named(self, name: str) -> list[Event]:
         """Return the latest events with this name, oldest first."""

@@ -29,6 +29,23 @@ def future_bridges(own_interface: str, host: Host, datapath: str) -> dict[str, s
     return asyncio.run(_bridges(own_interface, host, datapath))
 
 
+def switch_notes(host: Host, datapath: str) -> list[str]:
+    """Return what users should know about a chassis whose agent is about to start: its datapath, and what moves."""
+    state = asyncio.run(read_state())
+    own_interface = next((name for name in state.links if has_address(config_of(state, name), host.endpoint)), None)
+    moves = future_bridges(own_interface, host, datapath) if own_interface else {}
+    note = f"{host.name} uses the kernel datapath"
+    if is_userspace(datapath):
+        note = f"{host.name} uses the userspace datapath, which is slower; see `ovenbird docs userspace-datapath`"
+    return [
+        note,
+        *(
+            f"the addresses of {name} move to the bridge {bridge}; firewall rules for {name} must now name {bridge}"
+            for name, bridge in moves.items()
+        ),
+    ]
+
+
 async def _problems(own_interface: str, host: Host, datapath: str) -> list[Problem]:
     state, in_userspace = await read_state(), await _in_userspace(datapath)
     return [

@@ -138,6 +138,7 @@ def remove_setup(*, purge: bool, force: bool = False) -> None:
     _must_be_root()
     if purge and not force:
         _require_no_workloads()
+        _require_no_dependent_hosts()
     if (UNITS / AGENT).exists():
         _script("prerm", "remove")
     for path in files(sys.executable):
@@ -153,11 +154,22 @@ def remove_setup(*, purge: bool, force: bool = False) -> None:
     shutil.rmtree(WHEEL_HOME, ignore_errors=True)
 
 
+def _listed(option: str) -> list[str]:
+    words = [sys.executable, "-I", str(_source() / "leave-cluster"), option]
+    return subprocess.run(words, capture_output=True, errors="replace", timeout=_STEP_S, check=False).stdout.split()
+
+
+def _require_no_dependent_hosts() -> None:
+    if hosts := _listed("--list-dependents"):
+        raise Refused(
+            f"this is the only central host, and {first_few(hosts)} still need it; nothing was changed",
+            code="last_central",
+            hint="purge those hosts first, or pass --force to cut them off",
+        )
+
+
 def _require_no_workloads() -> None:
-    words = [sys.executable, "-I", str(_source() / "leave-cluster"), "--list-workloads"]
-    if ports := subprocess.run(
-        words, capture_output=True, errors="replace", timeout=_STEP_S, check=False
-    ).stdout.split():
+    if ports := _listed("--list-workloads"):
         raise Refused(
             f"this host has workloads: {first_few(ports)}; nothing was changed",
             code="has_workloads",

@@ -164,6 +164,8 @@ class ListedHost(Reply):
     address: str
     tunnel_address: str
     """The same as `address`, unless the tunnels have a network of their own."""
+    datapath: NotRequired[str]
+    """`kernel` or `userspace`, if the host has reported one."""
 
 
 class HostList(MemberLists):

@@ -198,6 +198,7 @@ FULL = Withheld(why="/var/lib/ovn is full", hint="free space")
 TRIGGERS = {
     "agent.withholds": (healthy(withheld={"c1": {"ovnnb_db": FULL}}), HealthStatus.DEGRADED),
     "host.overloaded": (replace(nb(L, F, U), late_s=0.5), HealthStatus.DEGRADED),
+    "host.shutting_down": (reporting(leaving=True), HealthStatus.DEGRADED),
     "host.joining": (healthy(joining=frozenset({"n9"})), HealthStatus.DEGRADED),
     "host.duplicate": (healthy(duplicated=frozenset({"n2"})), HealthStatus.DEGRADED),
     "host.second_cluster": (healthy(second_cluster={"c4": "10.0.0.4"}), HealthStatus.DEGRADED),

@@ -80,6 +80,7 @@ from ovenbird.plan.status.rules.databases import database_rules
 NEAR_MISSES = {
     "agent.withholds": healthy(withheld={"c1": {}}),
     "host.overloaded": healthy(late_s=5.0),
+    "host.shutting_down": reporting(),
     "host.joining": healthy(duplicated=frozenset({"n2"})),
     "host.duplicate": healthy(second_cluster={"c4": "10.0.0.4"}),
     "host.second_cluster": healthy(duplicated=frozenset({"n2"})),

@@ -41,3 +41,10 @@ def test_file_names_of_pages_are_unique():
 def test_unknown_page_or_section_is_invalid_input(page):
     done = ovenbird("docs", page)
     assert (done.status, done.out) == (2, "")
+
+
+@pytest.mark.parametrize(
+    ("word", "section"), [("uninstall", "remove-host#uninstall-ovenbird"), ("LIBVIRT", "workloads#")]
+)
+def test_word_that_is_no_page_finds_the_headings_that_have_it(word, section):
+    assert section in ovenbird("docs", word).out

@@ -48,7 +48,8 @@ DEGRADED  cluster lab, as seen from c1 at 13:46:40
      > Power on g1 or repair its network; it rejoins automatically
      > Only if it is permanently lost: run `ovenbird host remove g1`
    ! nb: no response from c3 (no response within 1 s)
-     > If c3 is reachable and not overloaded, its server is hung: run `systemctl restart 'ovenbird-*_db.service'` on c3
+     > If c3 is up, check that its firewall accepts the database ports on the interface that has its address. \
+If it does, and c3 is not overloaded, its server is hung: run `systemctl restart 'ovenbird-*_db.service'` on c3
 
 DATABASE  LEADER  TERM  QUORUM  MEMBERS
 nb        c1      3     yes     c1 leader, c2 follower, c3 unknown

@@ -24,6 +24,7 @@ from ovenbird.operations.hosts.removal import HostRemoval, is_deleted
 from ovenbird.operations.hosts.replacement import HostReplacement
 from ovenbird.operations.records import Records, unknown_host
 from ovenbird.pki.tokens import Purpose, Scope
+from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.raft.quorum import Voter, count_up, majority
 from ovenbird.plan.status.views.failure_impact import consequences
 
@@ -43,7 +44,9 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
 
     async def listed(_: Request) -> HostList:
         """List the hosts, and the members and the quorum of each database, according to its own member list."""
-        hosts = [_host_json(host) for host in sorted(service.cluster.hosts, key=lambda host: host.name)]
+        datapaths = {node.name: node.facts.datapath for node in service.store.nodes()}
+        by_name = sorted(service.cluster.hosts, key=lambda host: host.name)
+        hosts = [_host_json(host, datapaths.get(host.name)) for host in by_name]
         if service.cluster.is_active_backup:
             return {**await replica_status(service, layout), "hosts": hosts}
         voters = await probe_voters(service.cluster, layout)
@@ -97,14 +100,17 @@ def _scope(is_witness: bool, roles: list[str]) -> Scope:
     return Scope(Purpose.WITNESS if is_witness else Purpose.HOST, tuple(role for role in known if role in roles))
 
 
-def _host_json(host: Host) -> ListedHost:
-    return {
+def _host_json(host: Host, datapath: str | None) -> ListedHost:
+    listed: ListedHost = {
         "name": host.name,
         "roles": [role.value for role in Role if role in host.roles],
         "zone": host.zone,
         "address": host.address,
         "tunnel_address": host.endpoint,
     }
+    if datapath:
+        listed["datapath"] = "userspace" if datapath == Datapath.NETDEV.value else "kernel"
+    return listed
 
 
 def _membership_json(voters: tuple[Voter, ...]) -> DatabaseMembers:

@@ -106,7 +106,7 @@ def host(ctx: click.Context) -> None:
 @output_option
 @click.pass_obj
 def list_hosts(servers: Servers, output: str) -> None:
-    """List the hosts with their roles, zones and addresses.
+    """List the hosts with their roles, zones, addresses and datapaths.
 
     For all their settings, use `ovenbird get hosts -o yaml`. For their database members, use `ovenbird db members`;
     JSON and YAML output has those too.
@@ -118,11 +118,9 @@ def list_hosts(servers: Servers, output: str) -> None:
 def _hosts_text(response: Mapping[str, Any]) -> str:
     if "hosts" not in response:  # the server runs an older version
         return members_text(response)
-    rows = [
-        [listed["name"], ", ".join(listed["roles"]), listed["zone"], listed["address"], listed["tunnel_address"]]
-        for listed in response["hosts"]
-    ]
-    return table(["name", "roles", "zone", "address", "tunnel address"], rows)
+    keys = ("zone", "address", "tunnel_address", "datapath")
+    rows = [[listed["name"], ", ".join(listed["roles"]), *map(listed.get, keys)] for listed in response["hosts"]]
+    return table(["name", "roles", "zone", "address", "tunnel address", "datapath"], rows)
 
 
 @host.command(epilog="Example: ovenbird host add h2 --roles gateway,compute")

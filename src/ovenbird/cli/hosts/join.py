@@ -440,6 +440,7 @@ def _prepare_system(missing: MissingSetup, *, yes: bool, dry_run: bool) -> None:
 def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str, back_up: bool = False) -> None:
     """Start the agent, wait for it, and print the host's cluster and roles."""
     from ovenbird.cli.databases.backup import make_first_backup
+    from ovenbird.install.host_network import switch_notes
     from ovenbird.install.service import await_up, start
     from ovenbird.model.layout import Layout
 
@@ -454,6 +455,8 @@ def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output:
         "changed": changed,
         "dry_run": dry_run,
     }
+    if changed and host is not None and host.is_chassis:
+        say("\n".join(switch_notes(host, cluster.datapath)))  # before the move, which may cut off the terminal
     if not dry_run and host is not None:
         if start(restart=changed):
             asyncio.run(await_up(cluster, host, timeout_s=UP_S))

@@ -53,10 +53,11 @@ def apply(
         return
     from ovenbird.cli.status.wait import finish, shortfall, wait_for
 
-    say(f"{counts}; waiting for the chassis")
+    say(f"{counts}; waiting for the hosts")
     say_undo(answer)
     realised = wait_for(client, answer["revision"], timeout_s)
     finish(ctx, {**answer, "realised": realised}, output, text, shortfall(realised, timeout_s))
+    say(f"done: the running hosts have applied revision {answer['revision']}")
 
 
 @click.command(cls=FilesCommand, epilog="Example: ovenbird plan -f networks.yaml --exit-code")

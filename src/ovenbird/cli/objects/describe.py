@@ -32,14 +32,15 @@ _FIRST = (
 
 @click.command(epilog=example_list("ovenbird describe router r1", "ovenbird describe port/web"))
 @objects_argument(required=True)
+@click.option("--rows", "has_rows", is_flag=True, help="Also show the rows in the OVN northbound database.")
 @output_option
 @click.pass_obj
-def describe(servers: Servers, words: tuple[str, ...], output: str) -> None:
+def describe(servers: Servers, words: tuple[str, ...], output: str, *, has_rows: bool) -> None:
     """Show the details and status of objects.
 
-    Shows the spec, the assigned addresses, whether the object is realised, the objects that refer to it, and its rows
-    in the OVN northbound database. For a port, also shows its host, floating IP and security groups. For a security
-    group, also shows how many packets each rule has allowed and how many were dropped.
+    Shows the spec, the assigned addresses, whether the object is realised, and the objects that refer to it. For a
+    port, also shows its host, floating IP and security groups. For a security group, also shows how many packets each
+    rule has allowed and how many were dropped. JSON and YAML output always has the northbound rows.
 
     NAME may also be the name or ID of a port, router or network that another system, such as Neutron, created.
     """
@@ -49,7 +50,7 @@ def describe(servers: Servers, words: tuple[str, ...], output: str) -> None:
     client = servers.client()
     answers = [_declared_or_foreign(client, kind, name) for kind, name in wanted]
     data = answers[0] if len(answers) == 1 else {"objects": answers}
-    emit(data, output, lambda: "\n\n".join(map(as_text, answers)))
+    emit(data, output, lambda: "\n\n".join(as_text(answer, has_rows=has_rows) for answer in answers))
 
 
 def _declared_or_foreign(client: Client, kind: str, name: str) -> dict[str, Any]:
@@ -80,14 +81,16 @@ def _counters(client: Client, group: str) -> dict[str, Any]:
         return {"rules": [], "not_counted": {"all hosts": error.message}}
 
 
-def as_text(answer: Mapping[str, Any]) -> str:
-    """Return an object as an outline, with one line per NB row."""
+def as_text(answer: Mapping[str, Any], *, has_rows: bool) -> str:
+    """Return an object as an outline, with one line per NB row if they are wanted."""
+    has_rows = has_rows or "spec" not in answer  # they are all that is known of another system's object
     rows = [f"{row['table']} {row['uuid']}  {_columns(row['columns'])}" for row in answer["rows"]]
     if "counters" in answer:
         answer = {**answer, "counters": _counted(answer["counters"])}
     answer = {**answer, "spec": with_empties(answer["spec"]) if "spec" in answer else "created by another system"}
     first = {key: answer[key] for key in _FIRST if key in answer}
-    return outline({**first, **{key: value for key, value in answer.items() if key not in first}, "rows": rows})
+    others = {key: value for key, value in answer.items() if key not in (*first, "rows")}
+    return outline(first | others | ({"rows": rows} if has_rows else {}))
 
 
 def _counted(counters: Mapping[str, Any]) -> dict[str, str]:

@@ -138,7 +138,9 @@ def outline(data: Any, indent: int = 0) -> str:
     pairs = data.items() if isinstance(data, Mapping) else (("-", item) for item in data)
     for key, value in pairs:
         label = f"{pad}-" if key == "-" else f"{pad}{visible(str(key))}:"
-        if isinstance(value, Mapping | list | tuple) and value:
+        if isinstance(value, Mapping) and value and key == "-":
+            lines.append(f"{label} {outline(value, indent + 1).lstrip()}")
+        elif isinstance(value, Mapping | list | tuple) and value:
             lines += [label, outline(value, indent + 1)]
         else:
             lines.append(f"{label} {scalar(value)}")

@@ -87,6 +87,10 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     by_state: dict[NorthdState, list[Northd]] = {state: [] for state in NorthdState}
     for northd in snapshot.northds:
         by_state[northd.state].append(northd)
+    # A host that shuts down stops its ovn-northd, and may be gone before it has reported that.
+    leaving = {name for name, report in snapshot.reports.items() if report.facts.leaving}
+    if staying := [northd for northd in by_state[NorthdState.ACTIVE] if northd.host not in leaving]:
+        by_state[NorthdState.ACTIVE] = staying
     active, unresponsive = by_state[NorthdState.ACTIVE], by_state[NorthdState.UNKNOWN]
     states = ", ".join(f"{northd.host} {northd.state.value}{_age_suffix(northd.age_s)}" for northd in snapshot.northds)
     hosts = [northd.host for northd in snapshot.northds]

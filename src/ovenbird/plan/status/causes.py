@@ -39,6 +39,7 @@ NEEDS_DATABASES = (
 """The rules for what is unknown whenever a database cannot be read, or has only just returned."""
 
 CAUSES = {
+    "host.shutting_down": Explains(("database.member_", "database.copy_", "agent.", *_NO_MEMBER, *_NO_SWITCH)),
     "database.disk_stalled": Explains(
         ("database.member_unknown", "database.member_missing", "database.copy_", "agent.", "host.unknown", "northd."),
         ("controller.", "chassis.unknown", "chassis.agent_unknown", "router.unknown", "workload.unknown"),
@@ -71,7 +72,7 @@ CAUSES = {
 """By rule, deepest first. A reason that an earlier cause explains is no cause itself."""
 _CHECKS = (OVS_VSWITCHD, UPLINK, BRIDGE, FLOWS, OVN_CONTROLLER)
 """Each of a gateway's health checks explains the later ones, and all of them explain a silent next hop."""
-_DESPITE_SILENCE = ("database.", "tunnel.", "agent.withholds")
+_DESPITE_SILENCE = ("database.", "tunnel.", "agent.withholds", "host.shutting_down")
 
 
 def causes_first(checks: Iterable[str]) -> list[str]:

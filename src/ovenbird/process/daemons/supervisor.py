@@ -107,10 +107,10 @@ class DaemonSupervisor:
             if self._outdated.is_set():
                 continue
             lived_s = time.monotonic() - up_since
-            _log.warning(
-                DAEMON_DIED, extra={"daemon": self.spec.name, "pid": running.pid, "lived_s": round(lived_s, 1)}
-            )
-            if running not in daemon.stopped_on_purpose:
+            is_intended = running in daemon.stopped_on_purpose
+            fields = {"daemon": self.spec.name, "pid": running.pid, "lived_s": round(lived_s, 1)}
+            _log.log(logging.INFO if is_intended else logging.WARNING, DAEMON_DIED, extra=fields)
+            if not is_intended:
                 self._lost = running, time.monotonic()
             self._failures = 0 if lived_s > STABLE_S else self._failures + 1
             async with self._starting:

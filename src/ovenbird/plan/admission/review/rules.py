@@ -24,6 +24,7 @@ from ovenbird.plan.admission.review.paths import (
     stateless_path_mtu,
 )
 from ovenbird.plan.admission.review.routes import route_concerns
+from ovenbird.plan.admission.review.targets import balancers_filtered_by, blocked_targets
 from ovenbird.plan.admission.review.virtual_ips import (
     differing_holders,
     ignored_settings,
@@ -47,7 +48,7 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
     "Router": (ignored_fields, route_concerns, address_of_host),
     "Port": (ignored_settings, differing_holders, migration_without_tls, address_of_host),
     "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu, address_of_host),
-    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host, balancer_in_vlan),
+    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host, balancer_in_vlan, blocked_targets),
 }
 """The rules for each kind."""
 
@@ -85,6 +86,8 @@ def _related(base: InventoryView, view: InventoryView, changing: Collection[Key]
         related.update(references(new) if new else (), newly_matched_virtual_ips(old, new, view))
         if old:
             related.update(references(old), view.users(key) if _affects_users(old, new) else ())
+        if old and key.kind == "SecurityGroup":
+            related.update(balancers_filtered_by(key, view))
         # A router refers to the ports of its outgoing addresses without depending on them.
         if new and isinstance(new.spec, FloatingIP):
             related.update(filter(None, (outgoing_router(new.spec.port, view),)))

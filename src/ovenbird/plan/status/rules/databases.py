@@ -196,11 +196,11 @@ def _member_remedy(member: Member) -> Remedy:
             f"Allow TCP ports {ports} between {host} and the other central hosts, then verify with `ovenbird db "
             "members`"
         )
+    # With the userspace datapath, a rule for the NIC no longer matches once the address has moved to a bridge.
+    firewall = "check that its firewall accepts the database ports on the interface that has its address"
     if member.term_age_s is not None and member.term_age_s <= ANSWERED_S:
-        return Remedy(
-            f"The server on {host} still answers its own agent: check the network, and the load there with `top`"
-        )
-    lead = f"If {host} is reachable and not overloaded, its server is hung: run"
+        return Remedy(f"The server on {host} still answers its own agent: {firewall}, and the load there with `top`")
+    lead = f"If {host} is up, {firewall}. If it does, and {host} is not overloaded, its server is hung: run"
     return Remedy.ending_in(lead, "systemctl restart 'ovenbird-*_db.service'", host)
 
 

@@ -40,6 +40,9 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield degraded("host.no_upstream", name, message, Remedy(hint))
     for host in snapshot.hosts:
         if (report := snapshot.reports.get(host.name)) is not None:
+            if report.facts.leaving:
+                step = f"Wait for {host.name} to boot; it returns to service automatically"
+                yield degraded("host.shutting_down", host.name, f"{host.name} is shutting down", Remedy(step))
             yield from _tasks(host.name, report.facts)
             yield from _not_repaired(host.name, report.facts)
             yield from _switch(host.name, report.facts)
