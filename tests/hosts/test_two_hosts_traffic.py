@@ -6,6 +6,7 @@ The tests print their outages (`-rP`).
 from __future__ import annotations
 
 import json
+import re
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -102,6 +103,16 @@ def measure(site: Trio, wires: Wires, there: Machine, fault: Callable[[], None])
         assert not traffic.duplicates()
         assert change["outage_ms"] / 1000 == pytest.approx(traffic.outage_s(), abs=2)
         return traffic.outage_s()
+
+
+@pytest.fixture(scope="module")
+def journal_of_join(site: Trio) -> str:
+    return site.all[0].do("journalctl", "--unit=corosync", "--unit=pacemaker", "--no-pager")
+
+
+def test_first_host_keeps_its_quorum_while_the_second_joins(journal_of_join: str) -> None:
+    assert "Members[2]" in journal_of_join
+    assert not re.findall(r".*(?:non-primary component|Quorum lost|due to no quorum).*", journal_of_join)
 
 
 def test_cluster_with_a_plain_name_refuses_a_witness_that_serves_a_namesake(site: Trio, wires: Wires) -> None:

@@ -22,10 +22,12 @@ from ovenbird.plan.pacemaker.corosync import (
     is_unconfigured,
     name_in,
     without_changed_link,
+    without_new_votes,
 )
 from ovenbird.plan.pacemaker.site import Site, check
 from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.waiting import async_attempts
 
 CONF = Path("/etc/corosync/corosync.conf")
 RELOAD_PENDING = Path("/etc/corosync/ovenbird-unread")
@@ -36,6 +38,7 @@ PACKAGES = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 DEVICE_PACKAGES = ("corosync-qdevice",)
 SERVICES = ("corosync.service", "pacemaker.service")
 _STEP_S = 60.0
+_CONNECT_S, _POLL_S = 30.0, 0.2
 _STOP_S = 300.0
 """Pacemaker stops its resources before it exits."""
 
@@ -68,9 +71,8 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     write_shared(shared)
     if before != wanted:
         write_atomically(RELOAD_PENDING, "")
-        if (between := without_changed_link(before, wanted)) and await _is(SERVICES[0], "active"):
-            write_atomically(CONF, between)
-            await run("corosync-cfgtool", "-R", timeout_s=_STEP_S)
+        if await _is(SERVICES[0], "active"):
+            await _prepare_reload(before, wanted)
         write_atomically(CONF, wanted)  # before installing, so that the packages start the right cluster
     if lacking:
         await asyncio.to_thread(install, lacking)
@@ -85,6 +87,27 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     else:
         await _disable(DEVICE)
     return bool(lacking) or started or is_unread
+
+
+async def _prepare_reload(before: str, wanted: str) -> None:
+    """Take the running Corosync through the steps that it needs between two files."""
+    if between := without_changed_link(before, wanted):
+        await _load(between)
+    if between := without_new_votes(before, wanted):
+        await _load(between)
+        await _await_second_member()
+
+
+async def _load(conf: str) -> None:
+    write_atomically(CONF, conf)
+    await run("corosync-cfgtool", "-R", timeout_s=_STEP_S)
+
+
+async def _await_second_member() -> None:
+    """Wait until another host has connected. If none does, the witness's vote can still give this one the quorum."""
+    async for _ in async_attempts(_CONNECT_S, _POLL_S):
+        if len((await run("crm_node", "--partition", timeout_s=_STEP_S)).split()) > 1:
+            return
 
 
 async def leave() -> None:

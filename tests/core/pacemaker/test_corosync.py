@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -14,6 +15,7 @@ from ovenbird.plan.pacemaker.corosync import (
     corosync_name,
     is_ours,
     is_unconfigured,
+    without_new_votes,
 )
 
 SAMPLE = "nodelist {\n\tnode {\n\t\tname: node1\n\t\tnodeid: 1\n\t\tring0_addr: 127.0.0.1\n\t}\n}\n"
@@ -61,6 +63,20 @@ ONE, WITNESSED = replace(TWO, hosts={"h1": "10.0.0.1"}), replace(TWO, witness="1
 )
 def test_new_hosts_are_awaited_only_if_the_quorum_depends_on_them(before, after, running, awaited):
     assert awaited_hosts(after, corosync_conf(before) if before else SAMPLE, running) == awaited
+
+
+@pytest.mark.parametrize("after", [WITNESSED, THREE])
+def test_lone_host_expects_only_its_own_vote_until_the_others_have_connected(after):
+    between = without_new_votes(corosync_conf(ONE), corosync_conf(after))
+    voting = [name for name, votes in re.findall(r" name: (\S+)\n( +quorum_votes: 0)?", between) if not votes]
+    assert voting == ["h1"]
+    assert all(address in between for address in after.hosts.values())
+    assert "quorum {\n    provider: corosync_votequorum\n}\nnodelist {" in between
+
+
+@pytest.mark.parametrize(("before", "after"), [(ONE, TWO), (ONE, ONE), (TWO, THREE), (TWO, WITNESSED), (None, THREE)])
+def test_other_changes_of_the_node_list_keep_all_votes(before, after):
+    assert without_new_votes(corosync_conf(before) if before else SAMPLE, corosync_conf(after)) == ""
 
 
 def test_consensus_is_shortened_only_for_two_hosts_without_a_witness():

@@ -22,6 +22,7 @@ _MAX_NAME = 64
 # With two hosts, the survivor needs no consensus (corosync.conf(5)). A witness changes that: it must not give its vote
 # to one host long before the other host learns that it has lost quorum.
 _CONSENSUS = "    consensus: 500\n"
+_TWO_NODE = "    two_node: 1\n"
 _TOTEM = """\
 totem {{
     version: 2
@@ -87,6 +88,22 @@ def without_changed_link(before: str, wanted: str) -> str:
     return re.sub(r" *ring1_addr: .*\n", "", before) if is_renumbered else ""
 
 
+def without_new_votes(before: str, wanted: str) -> str:
+    """Return the file with which a lone host lets others connect, or "" if it needs none.
+
+    With `wanted`, it would lack the quorum until they have connected. In this file, only its own vote is expected.
+    """
+    known = _node_names(before)
+    if not is_ours(before) or len(known) != 1 or len(_node_names(wanted)) == 1 or _TWO_NODE in wanted:
+        return ""
+    text = re.sub(r"(corosync_votequorum\n)(?: .*\n)*", r"\1", wanted)
+    return re.sub(r"( +)name: (\S+)\n", lambda at: at[0] + f"{at[1]}quorum_votes: 0\n" * (at[2] not in known), text)
+
+
+def _node_names(conf: str) -> list[str]:
+    return re.findall(r"^\s*name:\s*(\S+)", conf, re.M)
+
+
 def _votes(site: Site) -> list[str]:
     if len(site.hosts) != 2:
         return []
@@ -94,7 +111,7 @@ def _votes(site: Site) -> list[str]:
     wait = "    wait_for_all: 1\n"
     if site.uses_witness:
         return [wait, _DEVICE.format(witness=site.witness, timeout_ms=_WITNESS_MS)]
-    return [wait, "    two_node: 1\n"]
+    return [wait, _TWO_NODE]
 
 
 def awaited_hosts(site: Site, conf: str, running: Collection[str]) -> tuple[str, ...]:
@@ -105,8 +122,7 @@ def awaited_hosts(site: Site, conf: str, running: Collection[str]) -> tuple[str,
     """
     if not is_ours(conf) or site.is_two_node or len(site.hosts.keys() & set(running)) > 1:
         return ()
-    known = re.findall(r"^\s*name:\s*(\S+)", conf, re.M)
-    return tuple(sorted(site.hosts.keys() - {*known, *running}))
+    return tuple(sorted(site.hosts.keys() - {*_node_names(conf), *running}))
 
 
 def corosync_name(cluster: str, key: str) -> str:
