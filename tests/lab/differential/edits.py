@@ -89,6 +89,8 @@ def is_named(packet: Packet, model: Reference, warnings: list[dict[str, Any]]) -
     for warning in warnings:
         if re.search("breaks|can stall", warning["message"]):
             named = set(re.findall(r"\w+", warning["message"])) & {*model.ports, *model.networks}
-            if named & ends or (not named and warning["name"] in map(model.router, ports)):
+            balancer = model.site.objects.get(("LoadBalancer", warning["name"]), {})
+            is_through = packet.target in (balancer.get("address"), balancer.get("address6"))
+            if named & ends or (not named and (is_through or warning["name"] in map(model.router, ports))):
                 return True
     return False

@@ -203,6 +203,7 @@ def replace_southbound(scene):
         ovsdb-tool cluster-to-standalone content.db ovnsb_db.db
         rm ovnsb_db.db
         ovsdb-tool create-cluster ovnsb_db.db content.db "$address"
+        rm content.db
         """,
     )
     heal(scene.lab)
