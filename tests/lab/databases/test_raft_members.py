@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.interfaces.command import PROGRAM, Done, ovenbird
@@ -106,6 +107,35 @@ def test_leader_whose_agent_has_just_stopped_stays_central(cluster: Lab, command
         leader.agent.signal(signal.SIGCONT)
     assert done.json.get("error", {}).get("code") == "no_agent", done
     eventually_sync(lambda: is_healthy(cluster), within_s=60)
+
+
+@pytest.mark.destructive
+@pytest.mark.parametrize("command", ["apply", "remove"])
+def test_writes_continue_if_the_agent_of_a_former_leader_stops(cluster: Lab, command: str) -> None:
+    leader = cluster.node(ask(cluster, "c1", "status", "-o", "json").json["databases"]["nb"]["leader"])
+    other = next(name for name in ("c1", "c2") if name != leader.name)
+    demoted = f"{{kind: Host, name: {leader.name}, spec: {{address: {leader.address}, roles: [compute]}}}}"
+    words = ("apply", "-f", "-") if command == "apply" else ("host", "remove", leader.name)
+    copy = leader.path(FILE)
+    size = copy.stat().st_size
+
+    def has_seen_the_change() -> bool:
+        records = copy.read_bytes()[size:].splitlines()
+        return any(f"Host/{leader.name}".encode() in each for each in records)
+
+    with ThreadPoolExecutor() as pool:
+        asking = pool.submit(ask, cluster, other, *words, given=demoted)
+        eventually_sync(has_seen_the_change, within_s=30, every_s=0.005)
+        leader.agent.signal(signal.SIGSTOP)
+        try:
+            declare(cluster, other, 8)
+            staying = [node for node in cluster.nodes.values() if node.name != leader.name]
+            # Like ovn-northd, ovn-nbctl writes only to the leader.
+            write = ["ovn-nbctl", "--db=unix:/run/ovn/ovnnb_db.sock", "--timeout=2", "--may-exist", "ls-add", "later"]
+            eventually_sync(lambda: any(node.run(write).ok for node in staying), within_s=10)
+        finally:
+            leader.agent.signal(signal.SIGCONT)
+        assert asking.result().status == 0, asking.result()
 
 
 def test_cluster_is_recovered_from_the_last_host(cluster: Lab) -> None:

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from uuid import uuid4
 
 from ovenbird.central.databases.probes import (
     Voters,
@@ -21,13 +22,15 @@ from ovenbird.central.databases.probes import (
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Database, Host, Role
-from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable
+from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable, from_json
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host as DeclaredHost
 from ovenbird.model.records.operations import Activity
+from ovenbird.operations.databases.maintenance import maintenance_step
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
+from ovenbird.plan.operations.progress import Failed, Finished
 from ovenbird.plan.raft.quorum import MemberRemoval
 from ovenbird.plan.raft.removal import Removals, check_quorums, is_voting, leftover_removals, member_removals
 from ovenbird.plan.status.observation import MemberState
@@ -35,6 +38,7 @@ from ovenbird.process.waiting import async_attempts
 
 HOST_REMOVED = "host.removed"
 COMMIT_S = 10.0
+TRANSFER_S = 45.0
 AUDIT_WRITE_S = 3.0
 POLL_S = 0.1
 
@@ -70,16 +74,19 @@ class RaftMembers:
                 await self.remove(database, step.leaving.sid)
         return removals
 
-    async def check_roles(self, documents: Sequence[Document]) -> tuple[Problem, ...]:
-        """Check documents that take away the role central like removals, and return the quorum checks as warnings."""
+    def losing_members(self, documents: Sequence[Document]) -> list[tuple[Document, Host]]:
+        """Return the documents that take the role central from a host with Raft members, each with that host."""
         cluster = self._service.cluster
-        losing = [
+        return [
             (each, host)
             for each in documents
             if isinstance(each.spec, DeclaredHost) and Role.CENTRAL.value not in each.spec.roles
-            if (host := cluster.host(each.name)) is not None and host.is_central
+            if (host := cluster.host(each.name)) is not None and host.is_central and not cluster.is_active_backup
         ]
-        if not losing or cluster.is_active_backup:
+
+    async def check_roles(self, documents: Sequence[Document]) -> tuple[Problem, ...]:
+        """Check documents that take away the role central like removals, and return the quorum checks as warnings."""
+        if not (losing := self.losing_members(documents)):
             return ()
         await self._service.store.apply(documents, dry_run=True)  # report errors in the manifests first
         self._records.check_conflicts(Activity.CHANGE_CENTRALS)
@@ -96,8 +103,7 @@ class RaftMembers:
 
     async def check_can_transfer_leadership(self, host: Host, databases: Collection[Database]) -> None:
         """Raise Refused if the host leads a database and its agent, which must transfer leadership, is down."""
-        members = await asyncio.gather(*(probe_member(self._service.cluster, each, host) for each in databases))
-        led = [each.short for each, one in zip(databases, members, strict=True) if one.state is MemberState.LEADER]
+        led = await self._led_by(host, databases)
         if led and not await self._records.await_heartbeat(host.name):
             raise Refused(
                 f"{host.name} is the leader of {', '.join(led)} and cannot transfer leadership because its agent is "
@@ -106,6 +112,32 @@ class RaftMembers:
                 subject=host.name,
                 hint=f"run `systemctl start ovenbird` on {host.name} or power it off, then repeat the command",
             )
+
+    async def transfer_leadership(self, host: Host) -> None:
+        """Have a host transfer its leadership while it is still central.
+
+        Clients connect only to central hosts. If its agent stopped later, they would never find the leader.
+        """
+        if not (led := await self._led_by(host, tuple(Database))):
+            return
+        key, waiting = uuid4().hex, ""
+        async for _ in async_attempts(TRANSFER_S, POLL_S):
+            step = await maintenance_step(self._service, self._layout, key, host.name, led, restarts=False)
+            if isinstance(step, Failed):
+                raise from_json(dict(step.error))
+            if isinstance(step, Finished):
+                return
+            waiting = step.text
+        raise Timeout(
+            f"{host.name} stays a central host, because it did not transfer the leadership of {', '.join(led)}",
+            subject=host.name,
+            evidence=f"after {TRANSFER_S:g} s: {waiting}",
+            hint=f"check `systemctl status ovenbird` on {host.name}, then repeat the command",
+        )
+
+    async def _led_by(self, host: Host, databases: Collection[Database]) -> list[str]:
+        members = await asyncio.gather(*(probe_member(self._service.cluster, each, host) for each in databases))
+        return [each.short for each, one in zip(databases, members, strict=True) if one.state is MemberState.LEADER]
 
     async def remove(self, database: Database, sid: str) -> None:
         """Repeat the quorum check, have the leader remove a member, and wait for the commit."""

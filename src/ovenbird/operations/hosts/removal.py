@@ -134,6 +134,8 @@ class HostRemoval(Procedure):
             return Advanced(f"drained {name}")
         if leaving.needs_drain and leaving.routers:
             return Waiting(f"waiting for the routers to leave {name}")
+        if is_voting(leaving.removals):
+            await self.checks.members.transfer_leadership(host)
         await self.service.store.write(lambda: self._propose_deletion(operation.id, leaving))
         return Advanced("")
 
