@@ -17,6 +17,7 @@ from ovenbird.host.chassis.vlans.beacons import VlanChecks
 from ovenbird.host.conntrack.nat_sweep import NatSweep
 from ovenbird.host.conntrack.security_group_sweep import AclSweep
 from ovenbird.host.conntrack.table import Conntrack
+from ovenbird.host.drift.checksums import ChecksumWatch
 from ovenbird.host.drift.guests import GuestKeeper
 from ovenbird.host.drift.openflow import OpenFlowWatch
 from ovenbird.host.drift.reflection import ReflectionGuard
@@ -108,7 +109,9 @@ def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectW
     """Return the tasks that find what is changed or used up, and their report."""
     settings, flows = SettingsWatch(chassis, layout), OpenFlowWatch(chassis, layout)
     guests, usage = GuestKeeper(chassis, layout), ConntrackUsage(chassis, layout, objects, southbound)
+    checksums = ChecksumWatch(chassis)
     tasks = {
+        "guest-checksums": checksums.run,
         "switch-settings": settings.run,
         "openflow-state": flows.run,
         "foreign-flows": flows.run_log,
@@ -119,7 +122,8 @@ def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectW
     tasks |= {f"reflection-{physnet}": guard.run for physnet, guard in guards.items()}
 
     def add_facts(facts: HostFacts) -> HostFacts:
-        findings = [one for source in (guests, settings, flows, usage) for one in source.findings[:MAX_FINDINGS]]
+        sources = guests, checksums, settings, flows, usage
+        findings = [one for source in sources for one in source.findings[:MAX_FINDINGS]]
         findings += [finding for guard in guards.values() for finding in guard.findings]
         used = usage.report and replace(usage.report, copp_drops=flows.copp_drops)
         off = {feature.value: why for feature, why in chassis.assumptions.off.items()}

@@ -47,9 +47,9 @@ async def give_to_userspace(*interfaces: str) -> None:
         await run("ethtool", "-K", name, "tx", "off")
 
 
-async def has_checksum_offload(interface: str) -> bool:
-    """Return whether checksum offload is on, which `give_to_userspace` turns off."""
-    return "tx-checksumming: on" in await run("ethtool", "--show-offload", interface)
+async def has_checksum_offload(interface: str, enter: tuple[str, ...] = ()) -> bool:
+    """Return whether checksum offload is on, which `give_to_userspace` turns off. `enter` changes the namespace."""
+    return "tx-checksumming: on" in await run(*enter, "ethtool", "--show-offload", interface)
 
 
 async def is_given_to_userspace(interface: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -144,6 +145,22 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
         site.lab.node("n1").run(
             ["sh", "-c", "ovs-vsctl del-port typo -- del-port wbe2; ip link del wbe2"], timeout_s=10
         )
+
+
+def test_status_warns_while_a_container_offloads_checksums_to_the_userspace_datapath(site_with_guest: Site) -> None:
+    site, host = site_with_guest, site_with_guest.lab.node("n2")
+    plug(site, "n2")
+    inside = ["ip", "netns", "exec", "guest"]
+    is_userspace = "netdev" in host.run(["ovs-vsctl", "get", "Bridge", "br-int", "datapath_type"]).stdout
+
+    def is_warned() -> bool:
+        return any("port guest" in each and "checksum offload" in each for each in site.status()["warnings"])
+
+    with host.popen([*inside, "cat"], stdin=subprocess.PIPE):  # a container has a process
+        host.run([*inside, "ethtool", "-K", "eth0", "tx", "on"]).checked()
+        eventually_sync(lambda: is_warned() == is_userspace, within_s=20, every_s=1)
+        host.run([*inside, "ethtool", "-K", "eth0", "tx", "off"]).checked()
+        eventually_sync(lambda: not is_warned(), within_s=15, every_s=1)
 
 
 def test_metadata_ports_do_not_hide_a_guest_without_a_port(site: Site) -> None:
