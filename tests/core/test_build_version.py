@@ -12,6 +12,7 @@ import click
 import pytest
 from packaging.version import Version
 from tests.waiting import eventually_sync
+from tools.description import DescriptionHook
 from tools.release import cut
 from tools.version import build_version
 
@@ -50,6 +51,15 @@ def root(tmp_path: Path) -> Path:
     git(made, "init")
     commit(made, TIME_S)
     return made
+
+
+def test_description_for_a_package_index_has_only_absolute_links(root: Path):
+    (root / "README.md").write_text(
+        "See [the\nmanual](docs/index.md#top).\n\n![UI](ui.png)\n\n[OVN](https://ovn.org)\n"
+    )
+    metadata = {}
+    DescriptionHook(str(root), {}).update(metadata)
+    assert metadata["readme"]["text"] == "See the\nmanual.\n\n[OVN](https://ovn.org)\n"
 
 
 def test_later_commits_sort_later_even_in_the_same_second_or_with_a_slow_clock(root: Path):

@@ -86,8 +86,8 @@ def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
             r"^ {8}(?:pre-)?up (.*)", (CHECKOUT / "docs/how-to/host-network.md").read_text(), re.MULTILINE
         ):
             made.do(*command.split())
-        # LXC's bridge also has an address, and without a default route `init` cannot choose the underlay address.
-        made.do("ovenbird", "init", "--uplink", "ext=ovn0", "--address", made.address, timeout_s=120)
+        assert "10.0.3.1" in made.do("ip", "-brief", "address", "show", "lxcbr0")  # `init` must not choose it
+        made.do("ovenbird", "init", "--uplink", "ext=ovn0", timeout_s=120)
         made.path("/root/declared.yaml").write_text(DECLARED)
         made.do("ovenbird", "apply", "--wait", "-f", "/root/declared.yaml", timeout_s=120)
         made.do("ovenbird", "port", "attach", "client", "stranger", "--node", "h1", "--wait", timeout_s=120)

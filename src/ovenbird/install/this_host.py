@@ -190,7 +190,9 @@ def _address(
     """
     default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {})) if one != taken]
-    found = found or [one for info in links.values() for one in _addresses(info) if one != taken]
+    # The idle bridges of LXC, libvirt and Docker have an address, but no carrier.
+    connected = [info for info in links.values() if "NO-CARRIER" not in info.get("flags", ())]
+    found = found or [one for info in connected for one in _addresses(info) if one != taken]
     found = found or [taken] * bool(taken)
     sources = set(map(source_address_to, centrals))
     found = [candidate for candidate in found if candidate in sources] or found

@@ -115,8 +115,17 @@ def test_long_table_is_truncated_with_the_worst_first():
     inventory = Inventory()
     for each in SAMPLE:
         inventory.put(each)
-    table = tables(of(measured(running=WorkloadInventory(by_host={"n1": many}))), inventory)[0]
+    table = tables(of(measured(running=WorkloadInventory(by_host={"n1": many}))), inventory, {})[0]
     assert (table["count"], len(table["shown"]), table["shown"][0]["name"]) == (1001, MAX_ROWS, "z")
+
+
+def test_workload_is_shown_with_its_address_and_the_type_that_port_list_prints():
+    inventory = Inventory()
+    for each in SAMPLE:
+        inventory.put(each)
+    conditions = of(measured(running=WorkloadInventory(by_host={"n1": (VM1,)})))
+    (row,) = tables(conditions, inventory, {"vm1": "namespace"})[0]["shown"]
+    assert row["where"] == "192.168.1.11, namespace on n1"
 
 
 def test_managed_foreign_router_shows_that_it_has_no_standby():

@@ -26,7 +26,7 @@ from ovenbird.client.remote import CUT_OFF_HEADER
 from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.objects.kinds import FloatingIP
+from ovenbird.model.objects.kinds import FloatingIP, Key
 from ovenbird.model.problems import first_few
 from ovenbird.model.replies import ActiveSince, GatewayChange, Reply
 from ovenbird.model.reports.facts import NorthdState
@@ -40,6 +40,7 @@ from ovenbird.plan.status.rules.gateways import gateway_reports
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 from ovenbird.plan.status.views.conditions import WORST_FIRST, Condition, Conditions
 from ovenbird.plan.status.views.diagram import Diagram, draw
+from ovenbird.plan.workloads.inventory import Workload
 
 
 class PageItem(Reply):
@@ -131,11 +132,11 @@ class _Row(NamedTuple):
     condition: Condition
 
 
-def tables(conditions: Conditions, view: InventoryView) -> list[PageTable]:
-    """Return the tables that have rows."""
+def tables(conditions: Conditions, view: InventoryView, types: Mapping[str, str]) -> list[PageTable]:
+    """Return the tables that have rows. `types` has the type of each attachment by port."""
     running = conditions.snapshot.running
     workloads = (
-        _Row(one.port, f"{one.kind.value} on {one.host}", conditions.workload(one)) for one in running.workloads()
+        _Row(one.port, _whereabouts(one, view, types), conditions.workload(one)) for one in running.workloads()
     )
     balancers = (
         _Row(one.view.name, first_few([each.socket for each in one.view.listeners]), conditions.load_balancer(one))
@@ -152,6 +153,12 @@ def tables(conditions: Conditions, view: InventoryView) -> list[PageTable]:
         _table("Routers of other systems", "ovenbird gateway list", ports),
     )
     return [table for table in found if table["count"]]
+
+
+def _whereabouts(workload: Workload, view: InventoryView, types: Mapping[str, str]) -> str:
+    place = f"{types.get(workload.port, workload.kind.value)} on {workload.host}"
+    port = view.get(Key("Port", workload.port))
+    return f"{port.assigned.address}, {place}" if port and port.assigned.address else place
 
 
 def _floating_ips(conditions: Conditions, view: InventoryView) -> Iterator[_Row]:
@@ -225,7 +232,11 @@ class WebUi:
             "traffic": traffic(snapshot, health),
             "hosts": hosts(conditions, service.cluster.hosts),
             "picture": draw(conditions, service.cluster.hosts, service.store.inventory),
-            "tables": tables(conditions, service.store.inventory),
+            "tables": tables(
+                conditions,
+                service.store.inventory,
+                {each.port: str(each.spec.get("type")) for each in service.store.attachments()},
+            ),
             "routers": self._routers(conditions, health),
             "events": [event_json(each) for each in reversed(newest)],
         }

@@ -51,9 +51,10 @@ function verdict() {
   const age = Math.round((performance.now() - seenMs) / 1000), old = age > STALE_S;
   const [first, ...others] = data.matters;
   const more = others.length ? `, and ${others.length} more` : "";
+  const warnings = data.warnings.length, calm = warnings ? `${warnings} warning${warnings > 1 ? "s" : ""}` : "no problems";
   const what = old
     ? `No recent data${lastError && `: ${lastError}`}. The last known status was ${data.verdict}. Run ovenbird status`
-    : [first ? first.title + more : "no problems", data.traffic].filter(Boolean).join("; ");
+    : [first ? first.title + more : calm, data.traffic].filter(Boolean).join("; ");
   const place = document.getElementById("verdict");
   const seen = `cluster ${data.cluster}, as seen from ${data.observer}; updated ${age} s ago`;
   place.className = old ? "old" : data.verdict;

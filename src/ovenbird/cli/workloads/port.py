@@ -15,7 +15,7 @@ from ovenbird.cli.shell.completion import complete_attached, complete_hosts, com
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import port_name
 from ovenbird.cli.shell.options import WORD, force_option
-from ovenbird.cli.shell.output import WIDE, emit, outline, output_option, say, wide_output_option, wrapped_table
+from ovenbird.cli.shell.output import WIDE, emit, output_option, say, wide_output_option, wrapped_table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.cli.status.wait import wait_for
 from ovenbird.cli.status.workloads import guests, rows_of, workload_of, workloads
@@ -166,7 +166,7 @@ def attach(
         answers = [wait_attached(client, name, timeout_s, deadline=deadline) for name in names]
         wait_flows(client, names, node, timeout_s, deadline=deadline)
     data = answers[0] if len(answers) == 1 else {"attachments": answers}
-    emit(data, output, lambda: "\n\n".join(map(outline, answers)))
+    emit(data, output, lambda: as_table(answers))
 
 
 def _require_declared(client: Client, names: tuple[str, ...]) -> None:

@@ -265,7 +265,7 @@ class _Attempt(Generic[T]):
             raise Bug(
                 "the database rejected a change that had passed validation",
                 evidence=str(error),
-                hint="nothing was changed; please report this bug and include the evidence",
+                hint="nothing was changed; report this bug with the evidence: `ovenbird docs support-bundle` says how",
             ) from error
         self._conflicts += 1
         return False

@@ -10,6 +10,6 @@ from ovenbird.plan.status.impact.autonomy import CentralDependency
 
 def yield_findings(dependencies: Iterable[CentralDependency]) -> Iterator[Weakness]:
     """Yield one warning for each cause."""
-    hint = "see `ovenbird docs databases-down#yielding`"
+    hint = "this takes two faults at once, which a small cluster may accept; see `ovenbird docs databases-down`"
     for dependency in dependencies:
         yield warning("gateway.cannot_yield", dependency.gateways[0], dependency.message, hint)
