@@ -126,9 +126,9 @@ class Api:
 
         if not force:
             await check_endpoints(self._service, documents, partial(apply, dry_run=True, guard=_authorized(None)))
-        for _, host in () if dry_run else self._members.losing_members(documents):
+        if not dry_run and (leaving := [host for _, host in self._members.losing_members(documents)]):
             await apply(dry_run=True, guard=_authorized(None))
-            await self._members.transfer_leadership(host)
+            await self._members.transfer_leadership(*leaving)
         outcome = await self._addresses.probing(
             lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
         )

@@ -92,9 +92,13 @@ async def maintenance_step(
 
 async def cancel_maintenance(service: ControllerService, operation: Operation) -> None:
     """Withdraw an operation's request. The host finishes the database that it is working on."""
+    await withdraw_request(service, operation.checkpoint.get("request", operation.id))
+
+
+async def withdraw_request(service: ControllerService, key: str) -> None:
+    """Withdraw the latest request if its ID contains this key."""
     store, request = service.store, latest_request(service.store.state)
-    is_own = request is not None and (operation.id in request.id or request.id == operation.checkpoint.get("request"))
-    if request is not None and is_own:
+    if request is not None and key in request.id:
         await store.write(lambda: propose_progress(store.state, replace(request, is_over=True)))
 
 

@@ -27,7 +27,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host as DeclaredHost
 from ovenbird.model.records.operations import Activity
-from ovenbird.operations.databases.maintenance import maintenance_step
+from ovenbird.operations.databases.maintenance import maintenance_step, withdraw_request
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
 from ovenbird.plan.operations.progress import Failed, Finished
@@ -113,12 +113,19 @@ class RaftMembers:
                 hint=f"run `systemctl start ovenbird` on {host.name} or power it off, then repeat the command",
             )
 
-    async def transfer_leadership(self, host: Host) -> None:
-        """Have a host transfer its leadership while it is still central.
+    async def transfer_leadership(self, *hosts: Host) -> None:
+        """Have hosts transfer their leadership while they are still central.
 
-        Clients connect only to central hosts. If its agent stopped later, they would never find the leader.
+        Clients connect only to central hosts. If an agent stopped later, they would never find the leader. OVSDB
+        chooses the successor, so one of several hosts may end up as the leader. Its agent then has to be running.
         """
-        if not (led := await self._led_by(host, tuple(Database))):
+        for host in hosts:
+            await self._transfer_from(host)
+        for host in hosts[:-1]:
+            await self.check_can_transfer_leadership(host, tuple(Database))
+
+    async def _transfer_from(self, host: Host) -> None:
+        if not self._service.store.state.keeps_marks or not (led := await self._led_by(host, tuple(Database))):
             return
         key, waiting = uuid4().hex, ""
         async for _ in async_attempts(TRANSFER_S, POLL_S):
@@ -128,11 +135,13 @@ class RaftMembers:
             if isinstance(step, Finished):
                 return
             waiting = step.text
+        with suppress(OvenbirdError):  # it then expires
+            await withdraw_request(self._service, key)
         raise Timeout(
             f"{host.name} stays a central host, because it did not transfer the leadership of {', '.join(led)}",
             subject=host.name,
             evidence=f"after {TRANSFER_S:g} s: {waiting}",
-            hint=f"check `systemctl status ovenbird` on {host.name}, then repeat the command",
+            hint="check `ovenbird status`, then repeat the command",
         )
 
     async def _led_by(self, host: Host, databases: Collection[Database]) -> list[str]:
