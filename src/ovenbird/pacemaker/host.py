@@ -38,7 +38,7 @@ PACKAGES = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 DEVICE_PACKAGES = ("corosync-qdevice",)
 SERVICES = ("corosync.service", "pacemaker.service")
 _STEP_S = 60.0
-_CONNECT_S, _POLL_S = 30.0, 0.2
+_CONNECT_S, _POLL_S = 10.0, 0.2
 _STOP_S = 300.0
 """Pacemaker stops its resources before it exits."""
 
@@ -95,6 +95,7 @@ async def _prepare_reload(before: str, wanted: str) -> None:
         await _load(between)
     if between := without_new_votes(before, wanted):
         await _load(between)
+        write_atomically(CONF, wanted)  # a Corosync that started with the other file would be quorate alone
         await _await_second_member()
 
 
