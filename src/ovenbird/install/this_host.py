@@ -190,9 +190,8 @@ def _address(
     """
     default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {})) if one != taken]
-    # The idle bridges of LXC, libvirt and Docker have an address, but no carrier.
-    connected = [info for info in links.values() if "NO-CARRIER" not in info.get("flags", ())]
-    found = found or [one for info in connected for one in _addresses(info) if one != taken]
+    in_use = [info for info in links.values() if not _is_idle_bridge(info)]
+    found = found or [one for info in in_use for one in _addresses(info) if one != taken]
     found = found or [taken] * bool(taken)
     sources = set(map(source_address_to, centrals))
     found = [candidate for candidate in found if candidate in sources] or found
@@ -207,6 +206,11 @@ def _address(
     )
     problems.append(Problem(message=message, hint=hint))
     return ""
+
+
+def _is_idle_bridge(link: Mapping[str, Any]) -> bool:
+    """LXC, libvirt and Docker give their bridges an address even while no guest runs."""
+    return link.get("linkinfo", {}).get("info_kind") == "bridge" and "NO-CARRIER" in link.get("flags", ())
 
 
 def _addresses(link: Mapping[str, Any]) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -24,6 +25,9 @@ from ovenbird.process.command import run
 
 POLL_S = 5.0
 """A guest has this long to turn the offload off while it starts."""
+MAX_INTERVAL_S = 60.0
+"""A virtual machine turns it on when its driver loads, so each guest is checked again after its own age, or this."""
+_UNREADABLE = (OvenbirdError, ValueError, LookupError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,17 +62,15 @@ class ChecksumWatch:
         )
         now_s = time.monotonic()
         self._guests = {index: self._guests.get(index, _Guest(now_s, now_s + POLL_S)) for index in indexes.values()}
-        for name, index in indexes.items():
-            if (guest := self._guests[index]).due_s <= now_s:
-                offloads = await _offloads_checksums(name)
-                # A virtual machine turns it on when its driver loads, so a new guest is checked more often.
-                self._guests[index] = _Guest(
-                    guest.since_s, now_s + (0 if offloads else now_s - guest.since_s), offloads
-                )
+        due = {name: index for name, index in indexes.items() if self._guests[index].due_s <= now_s}
+        offloading = await _offloading(due) if due else set()
+        for name, index in due.items():
+            since_s = self._guests[index].since_s
+            self._guests[index] = _Guest(since_s, now_s + min(now_s - since_s, MAX_INTERVAL_S), name in offloading)
         self.findings = tuple(
             HostFinding(
-                message=f"TCP and UDP fail for the guest of port {ports[name].interface_ids[IFACE_ID]}, because the "
-                "userspace datapath does not support its checksum offload; see "
+                message=f"TCP and UDP may fail for the guest of port {ports[name].interface_ids[IFACE_ID]}, because "
+                "the userspace datapath does not support its checksum offload; see "
                 "`ovenbird docs workloads#checksum-offload`"
             )
             for name, index in indexes.items()
@@ -76,15 +78,22 @@ class ChecksumWatch:
         )
 
 
-async def _offloads_checksums(interface: str) -> bool:
-    """Return whether the guest behind a tap device or a veth pair offloads them. False if that cannot be read."""
-    with suppress(OvenbirdError, ValueError, LookupError):
-        (link,) = await _json("ip", "-json", "-details", "link", "show", "dev", interface)
-        if link["linkinfo"]["info_kind"] == "tun":
-            return await has_checksum_offload(interface)
+async def _offloading(interfaces: Collection[str]) -> set[str]:
+    """Return the tap devices and veth pairs whose guests offload checksums, as far as that can be read."""
+    found = set()
+    with suppress(*_UNREADABLE):
+        links = await _json("ip", "-json", "-details", "link", "show")
         namespaces = (await _json("lsns", "--json", "--list", "--type=net", "--output=NETNSID,PID"))["namespaces"]
-        pid = {str(each["netnsid"]): each["pid"] for each in namespaces}[str(link["link_netnsid"])]
-        inside = ("nsenter", f"--net=/proc/{pid}/ns/net")
+        pids = {str(each["netnsid"]): each["pid"] for each in namespaces}
+        found = {link["ifname"] for link in links if link["ifname"] in interfaces and await _offloads(link, pids)}
+    return found
+
+
+async def _offloads(link: Mapping[str, Any], pids: Mapping[str, int]) -> bool:
+    with suppress(*_UNREADABLE):
+        if link["linkinfo"]["info_kind"] == "tun":  # it shows what the guest accepts; by default, it sends the same
+            return await has_checksum_offload(link["ifname"])
+        inside = ("nsenter", f"--net=/proc/{pids[str(link['link_netnsid'])]}/ns/net")
         names = {each["ifindex"]: each["ifname"] for each in await _json(*inside, "ip", "-json", "link", "show")}
         return await has_checksum_offload(names[link["link_index"]], inside)
     return False
