@@ -17,6 +17,7 @@ from typing import Protocol
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.kernel import enable_events
 from ovenbird.host.conntrack.table import UNAVAILABLE, Table
+from ovenbird.host.conntrack.userspace import UserspaceConntrack
 from ovenbird.host.replication.table import PortTable
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update
 from ovenbird.model.cluster import REPLICATION_PORT, Cluster, Host, Role
@@ -143,12 +144,33 @@ class Installer:
             self._renewed_s, self._renewal_s = now_s, self._table.renewal_s(audit_interval_s(count))
             for name in standby:
                 await self._renew(name, zones[name])
-        problems = {}
+        return await self._install(zones)
+
+    async def _install(self, zones: Mapping[str, Mapping[int, int]]) -> dict[str, str]:
+        problems, created = {}, {}
         for name, own in zones.items():
             await self._remove(name, own)
+            if self._ports[name].is_moving and self._ports[name].replicas.missing:
+                created[name] = own
             if problem := await self._add(name, own):
                 problems[name] = self._problem(problem)
+        if isinstance(self._table, UserspaceConntrack):
+            await self._remove_altered({name: own for name, own in created.items() if self._is_standby(name)})
         return problems
+
+    async def _remove_altered(self, zones: Mapping[str, Mapping[int, int]]) -> None:
+        """Give up the new replicas that have got another source port, which is worse than having none.
+
+        Open vSwitch 3.1.0 does that while it has not swept an expired entry with the same ports.
+        """
+        await self._audit(zones)
+        for name, own in zones.items():
+            port = self._ports[name]
+            has_altered = bool(port.replicas.obsolete)
+            await self._remove(name, own)
+            for line in port.replicas.missing if has_altered else ():
+                port.replicas.missing.pop(line)
+                port.replicas.failed[line], port.rejection = True, "an expired entry has the same ports"
 
     async def _audit(self, names: Collection[str]) -> None:
         """Find the replicas that have expired or were flushed, and the entries that should not exist."""
