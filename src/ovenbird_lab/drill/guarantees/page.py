@@ -63,7 +63,7 @@ workloads run on another host.
 | A cell expects | Condition |
 | --- | --- |
 | Traffic | It resumes within 10 s, or 20 s for a `gateway-router` on a central host that loses power. A lossy uplink is left within 45 s. The limit is 1 s for a drain, for a return with the databases, and for the distributed floating IP. |
-| Connections | All survive, as far as [replication](explanation/connection-replication.md#what-is-covered) covers them. |
+| Connections | All survive, as far as [replication](explanation/connection-replication.md#what-is-covered) covers them. That excludes a return without the databases, in which the gateway preempts. |
 | A correct status | It is read once the traffic has resumed, or 10 s after the event. From then on, it must not be HEALTHY while a router is down. Within 30 s, it must report the failed gateway, and show no working router as down or on that gateway. After the return, it must report no fault. Without the databases, it must not be HEALTHY, but need not answer. |
 
 [Benchmarks](reference/benchmarks.md) has finer timings. Labs with the userspace datapath have long conntrack timeouts,
