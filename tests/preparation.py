@@ -14,7 +14,15 @@ from tests.hosts import containers_support, fencing_packages_support, foreign_ro
 from tests.hosts.checkout import root_with_tools, wheels
 from tests.hosts.debs import SUFFIXES, build, of_commit
 from tests.hosts.host_network_firewall_support import PACEMAKER, SSH_ON_ETH0
-from tests.hosts.images import root_of, root_to_upgrade, root_with, root_with_all, root_with_file, root_with_ifupdown
+from tests.hosts.images import (
+    root_of,
+    root_to_upgrade,
+    root_with,
+    root_with_all,
+    root_with_downloads,
+    root_with_file,
+    root_with_ifupdown,
+)
 from tests.hosts.network_managers import MANAGERS
 from tests.hosts.pacemaker_commands_support import TOOLS as PACEMAKER_TOOLS
 from tests.hosts.package_contents_support import TOOLS
@@ -57,7 +65,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "release": lambda _: (_host("trixie"), build("bookworm")),
     "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
     "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
-    "tutorial": lambda _: (build("trixie"), root_of("trixie")),
+    "tutorial": lambda _: (build("trixie"), root_with_downloads("trixie", *containers_support.LXC)),
     "upgrade": lambda release: (build(release), build(NEXT[release]), root_to_upgrade(release, NEXT[release])),
 }
 NEEDS: Mapping[str, Callable[[str], object]] = {

@@ -2,4 +2,5 @@
 
 from __future__ import annotations
 
-PACKAGES = ("incus-base", "lxc", "busybox-static")
+LXC = ("lxc", "busybox-static")
+PACKAGES = ("incus-base", *LXC)

@@ -67,6 +67,13 @@ def root_with(release: str, *packages: str) -> Path:
     return _with_packages(root_of(release), *packages)
 
 
+def root_with_downloads(release: str, *packages: str) -> Path:
+    """Return the base system, on which apt can install these packages without a network."""
+    base = root_of(release)
+    download = ("install", "--download-only", "--yes", "--no-install-recommends", *packages)
+    return derived_root(base, f"{base.name}-downloads-{digest(*packages)}", lambda root: [[*_apt(root), *download]])
+
+
 def _with_packages(base: Path, *packages: str) -> Path:
     name = f"{base.name}-{digest(*packages)}"
     install = ("install", "--yes", "--no-install-recommends", *packages)

@@ -22,11 +22,14 @@ from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
+from ovenbird_lab.lab.process import Completed
+
 INSTALL = "tutorial/install.md"
 RELEASE = "bookworm"
 NUMBERS = {"h1": 1, "h2": 2, "h3": 3, "h4": 4, "n1": 5, "ctl": 6}
 """The last byte of each machine's address."""
 CENTRAL = ("h1", "h2", "h3")
+CLIENT = "a machine outside"
 PLACEHOLDERS = {"TOKEN": r"ovb1-\S+", "FILE": r"/var/lib/ovenbird/backups/\S+"}
 """How to find each placeholder's value in the output of an earlier command."""
 
@@ -124,6 +127,9 @@ class Site:
         began_s = time.monotonic()
 
         def run_on(host: str):
+            if host == CLIENT:
+                done = self._wires.outside("sh", "-c", text)
+                return Completed(argv=tuple(done.args), status=done.returncode, stdout=done.stdout, stderr=done.stderr)
             return self[host].run("sh", "-c", f"cd /root && {self.adapted(text, host)}", timeout_s=1200)
 
         with ThreadPoolExecutor() as pool:
