@@ -93,8 +93,9 @@ class Server:
         return {name: dict(counts) for name, counts in found.items()}
 
     async def cpu_wait(self) -> float:
-        """Return the seconds for which this process has waited for a CPU (proc_pid_schedstat)."""
-        return int(Path("/proc/self/schedstat").read_text("ascii").split()[1]) / 1e9
+        """Return the seconds for which this process has waited for a CPU, or 0 without CONFIG_SCHED_INFO."""
+        counters = Path("/proc/self/schedstat")
+        return int(counters.read_text("ascii").split()[1]) / 1e9 if counters.exists() else 0.0
 
     async def reset(self) -> dict[str, int]:
         """Reset all TCP connections, and return their number by case."""
