@@ -47,12 +47,15 @@ _NSPAWN = (
 )
 _TEST = (
     ".venv/bin/pip install --quiet --no-deps --no-build-isolation --editable ."
-    ' && .venv/bin/python -m compileall -q src && exec .venv/bin/python -m "$@"'
+    ' && .venv/bin/python -m compileall -q src && PATH=$PWD/.venv/bin:$PATH exec "$@"'
 )
 
 
 def main(tests: list[str]) -> int:
-    """Run the given tests, or else `CORE`, and return pytest's exit status. `--guest` comes first, if at all."""
+    """Run the given tests, or else `CORE`, and return the exit status.
+
+    `--guest` comes first, if at all. After `--run`, the arguments are a command instead of tests.
+    """
     guest, tests = (["tests.kernel.uml"], tests[1:]) if tests[:1] == ["--guest"] else ([], tests)
     root, reports = root_with_tools(RELEASE, *(STRONGSWAN if guest else ())), CHECKOUT / "reports"
     reports.mkdir(exist_ok=True)
@@ -75,9 +78,10 @@ def main(tests: list[str]) -> int:
         if not tests:
             inside.append("--setenv=OVENBIRD_FEW_HOSTS=yes")  # smaller labs: tests/lab/cluster/site.py
         writable = {**os.environ, "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "yes"}  # labs set the kernel's forwarding sysctls
-        pytest = ["sh", "-c", _TEST, "sh", *guest, "pytest", "-p", "no:cacheprovider"]
-        pytest += [each.replace(str(CHECKOUT), PLACE) for each in tests or CORE]
-        return subprocess.run([*inside, *pytest], env=writable, check=False).returncode
+        words = [each.replace(str(CHECKOUT), PLACE) for each in tests or CORE]
+        pytest = [".venv/bin/python", "-m", *guest, "pytest", "-p", "no:cacheprovider", *words]
+        command = words[1:] if words[0] == "--run" else pytest
+        return subprocess.run([*inside, "sh", "-c", _TEST, "sh", *command], env=writable, check=False).returncode
 
 
 if __name__ == "__main__":

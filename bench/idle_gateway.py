@@ -1,0 +1,61 @@
+"""Benchmark: the CPU time of an idle gateway's agent with 500 routers, beside that with one.
+
+    .venv/bin/python -m bench.idle_gateway [--routers N]        (needs root and an idle machine)
+
+It uses the lab of `bench.failover`. All routers are active on the measured gateway.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import statistics
+import time
+
+from bench.changes_go_on import exit_on_sigterm
+from bench.failover import declare, gather_routers, lab_file
+from bench.host_costs import process_counters
+from bench.line import Goal, print_line
+
+from ovenbird.client.client import Client
+from ovenbird.plan.gateway_host.announcing.confirmation import REPORT_FOR_S
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.spec import from_yaml
+
+RUNS, IDLE_S = 5, 12.0
+CONFIRMATION_S = 0.25
+"""A gateway is not idle until it has confirmed each router that it has acquired, and no longer reports that."""
+
+
+def idle_cpu_percent(lab: Lab, routers: int) -> list[float]:
+    """Return the share of a core that the agent uses with this many routers, for each run."""
+    gather_routers(lab)
+    declare(Client(lab.central_sockets()), routers)
+    pid, shares = lab.node(gather_routers(lab)).daemon("agent").pid, []
+    time.sleep(CONFIRMATION_S * routers + REPORT_FOR_S)
+    for _ in range(RUNS):
+        before_s, _, _ = process_counters(pid)
+        time.sleep(IDLE_S)
+        after_s, _, _ = process_counters(pid)
+        shares.append(round(100 * (after_s - before_s) / IDLE_S, 2))
+    return shares
+
+
+def main() -> None:
+    """Measure both sizes in one lab, and print the result."""
+    exit_on_sigterm()
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("--routers", type=int, default=500)
+    routers, name = parser.parse_args().routers, f"idle{os.getpid()}"
+    try:
+        lab = Lab.create(from_yaml(lab_file(routers), name=name))
+        peer, ours = idle_cpu_percent(lab, 1), idle_cpu_percent(lab, routers)
+    finally:
+        remove(name)
+    ratio = round(statistics.median(ours) / statistics.median(peer), 2)
+    results = {"name": f"idle gateway with {routers} routers", "ours_percent": ours, "peer_percent": peer}
+    print_line({**results, "ratio": ratio}, Goal("ratio", "<=", 2))
+
+
+if __name__ == "__main__":
+    main()
