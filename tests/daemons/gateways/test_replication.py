@@ -13,6 +13,7 @@ from dataclasses import replace
 
 import pytest
 from tests.replication_pair import ACTIVE, STANDBY, TABLE, Pair, entries, fill, own_namespace, synthetic
+from tests.waiting import eventually_sync
 
 from ovenbird.host.conntrack import kernel as kernel_conntrack
 from ovenbird.host.conntrack.kernel import SYSCTLS
@@ -45,11 +46,18 @@ def use_zone(zone):
     subprocess.run(["nft", "-f", "-"], input=RULES.format(zone=zone), text=True, check=True)
 
 
+def has_local_routes():
+    """The kernel adds the local route of an IPv6 address from a work queue, even with `nodad`."""
+    routes = subprocess.check_output(["ip", "-6", "route", "show", "table", "local"], text=True)
+    return all(f"local {each} " in routes for each in ADDRESSES[socket.AF_INET6])
+
+
 @pytest.fixture(autouse=True)
 def namespace():
     with own_namespace():
         added = "".join(f"address add {each} dev lo nodad\n" for each in ADDRESSES[socket.AF_INET6])
         subprocess.run(["ip", "-batch", "-"], input=f"link set lo up\n{added}", text=True, check=True)
+        eventually_sync(has_local_routes, within_s=5)
         use_zone(ACTIVE)
         (SYSCTLS / "nf_conntrack_tcp_loose").write_text("0")
         yield
