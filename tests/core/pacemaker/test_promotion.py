@@ -98,6 +98,12 @@ def test_host_that_pacemaker_keeps_after_split_brain_starts_a_later_term():
     assert str(decide_promotion(kept, was_successor=False).status.term) == "9 h1 h1"
 
 
+def test_active_host_starts_no_later_term_while_the_host_that_took_over_is_still_active():
+    """Its older data would otherwise win if Pacemaker demotes both."""
+    stale = replace(seen_by("h1", "7 h1 h1 h2", h2="acts 8 h2 h2"), is_active=True)
+    assert decide_promotion(stale, was_successor=False).status.term.number == 7
+
+
 @dataclass
 class Machine:
     """A simulated host: its persistent and its runtime state."""

@@ -300,8 +300,10 @@ async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hos
     await host.start()
 
 
-@pytest.mark.parametrize("reloads_firewall", [False, pytest.param(True, marks=pytest.mark.long)])
-async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine], reloads_firewall) -> None:
+@pytest.mark.parametrize(
+    "meanwhile", ["nothing", *(pytest.param(each, marks=pytest.mark.long) for each in ("firewall-reload", "probe"))]
+)
+async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine], meanwhile) -> None:
     first, _ = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
     await first.start()
@@ -319,13 +321,15 @@ async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list
     await eventually(has_expired, within_s=10)  # a failed write would not show it: the machine may just be slow
     with pytest.raises((OvsdbError, TimeoutError)):
         await write(active, "during", within_s=1)
-    assert await first.order("monitor") == PROMOTED  # only the expired lease blocks the writes
-    if reloads_firewall:
+    assert (await first.tier.members[Database.NB].status()).is_leader  # only the expired lease blocks the writes
+    if meanwhile == "firewall-reload":
         await run("nft", "delete", "table", "inet", first.lease_table)
+    elif meanwhile == "probe":  # Pacemaker must not choose between this host and the one that has taken over
+        assert await first.order("monitor") == STARTED
     os.kill(guard.pid, signal.SIGCONT)
 
     async def follows() -> bool:
-        return await first.order("monitor") == STARTED
+        return not first.layout.databases_active.exists() and await first.order("monitor") == STARTED
 
     await eventually(follows, within_s=10)
     assert await first.order("promote") == 0

@@ -27,7 +27,7 @@ from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.install.system_setup import OCF_AGENT
 from ovenbird.model.errors import OvenbirdError, Unavailable
-from ovenbird.plan.pacemaker.resources import ADDRESS
+from ovenbird.plan.pacemaker.resources import ADDRESS, DATABASES
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
@@ -197,6 +197,18 @@ def test_host_without_database_servers_does_not_delay_a_failover_and_is_a_standb
     eventually_sync(lambda: f"Unpromoted {broken.name}" in resources(survivor), within_s=10, every_s=1)
 
 
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_standby_is_started_although_its_start_failed_during_a_refresh(lab: Lab) -> None:
+    """Pacemaker then has a fail count but no history of the resource, so it probes the host and leaves it stopped."""
+    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    (standby,) = (node for name, node in lab.nodes.items() if name != first)
+    standby.run(["attrd_updater", f"--name=fail-count-{DATABASES}#start_0", "--update=INFINITY"]).checked()
+    eventually_sync(lambda: "Stopped" in resources(standby), within_s=10, every_s=0.5)
+    history = f"//node_state[@uname='{standby.name}']//lrm_resource[@id='{DATABASES}']"
+    standby.run(["cibadmin", "--delete", "--xpath", history]).checked()
+    eventually_sync(lambda: f"Unpromoted {standby.name}" in resources(standby), within_s=10, every_s=1)
+
+
 @pytest.mark.topology(Topology.of(THREE_HOSTS))
 def test_takeover_delay_runs_while_pacemaker_is_slow_to_schedule_the_promotion(lab: Lab) -> None:
     first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
@@ -282,6 +294,19 @@ def test_host_whose_lease_has_expired_does_not_get_the_virtual_ip_again(lab: Lab
 
     for _ in range(FAILOVERS):
         expire(lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)])
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_one_host_stays_active_after_a_split_brain_and_the_other_replicates_it(lab: Lab) -> None:
+    hosts = [Host(node) for node in lab.nodes.values()]
+    fault = Partition(lab=lab, nodes=(eventually_sync(lambda: active(lab), within_s=60, every_s=1),), limit_s=120)
+    fault.inject()
+    eventually_sync(lambda: all(host.path(ACTIVE).exists() for host in hosts), within_s=20)
+    fault.heal()
+    eventually_sync(lambda: not all(host.path(ACTIVE).exists() for host in hosts), within_s=20)
+    kept = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    records = [host.path("/var/lib/ovenbird/term") for host in hosts]
+    eventually_sync(lambda: all(one.read_text().split()[1:] == [kept, *lab.nodes] for one in records), within_s=20)
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))

@@ -199,11 +199,14 @@ def latest_term(standings: Mapping[str, ReplicaStatus]) -> Term:
 def _updated_record(seen: PromotionState) -> Term:
     """Return the active host's updated record. A successor that left is kept for a while: it may have been promoted.
 
-    After a split brain, Pacemaker has chosen this host, so it starts a new term that is later than the other host's.
+    After a split brain, the host that Pacemaker has chosen starts a term that is later than the other host's. Pacemaker
+    has not chosen while both are active.
     """
     number = seen.record.number
     rival = max((one.term.number for one in seen.others.values() if one.term.active != seen.host), default=0)
     if rival >= number:
+        if any(one.is_active for one in seen.others.values()):
+            return seen.record
         return Term(number=rival + 1, active=seen.host, successors=frozenset({seen.host}))
     following = {host for host, one in seen.others.items() if one.in_sync and one.term.number == number}
     former = frozenset[str]() if seen.is_settled else seen.record.successors
