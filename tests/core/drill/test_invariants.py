@@ -35,6 +35,13 @@ def epoch(at_ms: int, number: int, holder: str) -> Event:
     return event(at_ms, EPOCH_CHANGED, epoch=number, holder=holder, revision=1, member="c1")
 
 
+def frozen_leader(*written_ms: int, cid: str = "") -> RunRecord:
+    """Return a run in which c1 freezes, c2 takes over, and c1 then shows writes of the old epoch."""
+    roles = leads(0, "c1", 3, cid=cid), leads(1500, "c1", 0, role="unknown", cid="")
+    late = (event(at_ms, EPOCH_CHANGED, epoch=3, holder="c1", revision=at_ms, member="nb@c1") for at_ms in written_ms)
+    return run(*roles, epoch(1000, 3, "c1"), epoch(2000, 4, "c2"), *late)
+
+
 def arp(at_ms: int, node: str, *, before: str = "", last_ms: int = 0) -> Event:
     previous = {"node": before, "mac": "m", "port": f"x-{before}", "last_ns": last_ms * MS} if before else None
     return event(at_ms, ARP_ANSWERED, "172.16.0.1", node=node, mac="m", port=f"x-{node}", previous=previous)
@@ -119,6 +126,8 @@ BAD = {
     "a refused write": ("no-invented-write", run(writes=[write(1, "refused")], final=final_with(1))),
     "the epoch decreases": ("one-controller", run(epoch(1000, 3, "c1"), epoch(2000, 4, "c2"), epoch(2100, 3, "c1"))),
     "two holders of one epoch": ("one-controller", run(epoch(1000, 3, "c1"), epoch(2000, 3, "c2"))),
+    "a server accepts another write after a freeze": ("one-controller", frozen_leader(9000, 9100)),
+    "a Raft member commits a write of the old epoch": ("one-controller", frozen_leader(9000, cid="x")),
     "two gateways answer alternately": (
         "one-gateway-answers",
         run(
@@ -171,6 +180,7 @@ GOOD = {
         run(writes=[write(1, "unknown")], final=final_with(1)),
     ),
     "two distinct writes": ("no-doubled-write", run(writes=[write(1), write(2)], final=final_with(1, 2))),
+    "a server shows the write that it had received before a freeze": ("one-controller", frozen_leader(9000)),
     "a new epoch observed twice": (
         "one-controller",
         run(epoch(1000, 3, "c1"), epoch(2000, 4, "c2"), epoch(2100, 4, "c2")),

@@ -90,8 +90,8 @@ def unproven(record: RunRecord, names: Sequence[str] | None = None) -> tuple[str
     return tuple(name for name in chosen if not INVARIANTS[name].has_evidence(record))
 
 
-def _events(record: RunRecord, kind: str) -> list[Event]:
-    return sorted((event for event in record.timeline if event.kind == kind), key=lambda event: event.at_ns)
+def _events(record: RunRecord, *kinds: str) -> list[Event]:
+    return sorted((event for event in record.timeline if event.kind in kinds), key=lambda event: event.at_ns)
 
 
 # Raft.
@@ -143,16 +143,36 @@ def _members_equal(record: RunRecord) -> Violations:
 
 def _one_controller(record: RunRecord) -> Violations:
     holders: dict[int, str] = {}
-    newest = 0
+    newest, in_flight = 0, _writes_in_flight(record)
     for event in _events(record, EPOCH_CHANGED):
         epoch, holder = int(event.data["epoch"]), str(event.data["holder"])
         seen = f"seen at {event.data.get('member', 'a member')}"
-        if epoch < newest:
+        if epoch < newest and event not in in_flight:
             yield event.at_ns, f"{holder} wrote to NB under epoch {epoch} after epoch {newest} had started", seen
         known = holders.setdefault(epoch, holder)
         if known != holder:
             yield event.at_ns, f"{known} and {holder} both wrote to NB under epoch {epoch}", seen
         newest = max(newest, epoch)
+
+
+def _writes_in_flight(record: RunRecord) -> list[Event]:
+    """Return the writes that an active-backup server had received before it froze, and shows when it resumes.
+
+    The controller has one transaction open at a time, and the expired lease blocks its reply.
+    """
+    found, latest = [], None
+    roles: dict[str, Mapping[str, Any]] = {}
+    frozen_in: dict[str, int | None] = {}
+    for event in _events(record, ROLE_CHANGED, EPOCH_CHANGED):
+        if event.kind == ROLE_CHANGED:
+            before, roles[event.subject] = roles.get(event.subject, {}), event.data
+            was_active = before.get("role") == "leader" and not before.get("cid")  # only Raft has a cluster ID
+            frozen_in[event.subject] = latest if was_active and event.data["role"] == "unknown" else None
+        else:
+            latest = int(event.data["epoch"])
+            if frozen_in.pop(event.data.get("member", ""), None) == latest:
+                found.append(event)
+    return found
 
 
 # Gateways.
