@@ -49,6 +49,10 @@ def test_kills_back_off_end_and_resume_after_the_window():
     assert decide(HUNG, replace(HANGING, now_s=1000, attempts_s=attempts_s[:5])) is Verdict.GIVEN_UP
 
 
+def test_relay_is_restarted_after_any_number_of_outages():
+    assert decide(policy.RELAY_BACKS_OFF, Case(now_s=1500, attempts_s=range(0, 1400, 200))) is Verdict.ACT
+
+
 @pytest.mark.parametrize(
     ("changes", "verdict"),
     [

@@ -110,7 +110,13 @@ OTHER_SCHEMA = Rule(
 )
 OTHER_REMOTES = _required(Action.RESTART, "ovn-northd, or the SB relay", "has the addresses of former central hosts")
 OTHER_CLUSTER = _required(Action.KILL, "The SB relay", "has the content of an SB that was replaced")
-RELAY_BACKS_OFF = Rule(action=Action.RESTART, daemon="The SB relay", symptom="waits to reconnect after an outage of SB")
+RELAY_BACKS_OFF = Rule(
+    action=Action.RESTART,
+    daemon="The SB relay",
+    symptom="waits to reconnect after an outage of SB",
+    budget=replace(_RESTARTS, gives_up=False),
+)
+"""Each outage needs one restart, so a further one does not mean that the earlier ones have failed."""
 FLOWS_LOST = Rule(action=Action.KILL, daemon=_CONTROLLER, symptom="has lost its flows in br-int", after_s=3)
 """It does not notice that, and a recompute installs only differences. By then, a gateway's routers have moved."""
 FLOWS_CHANGED = Rule(
