@@ -204,8 +204,8 @@ def test_standby_is_started_although_its_start_failed_during_a_refresh(lab: Lab)
     (standby,) = (node for name, node in lab.nodes.items() if name != first)
     standby.run(["attrd_updater", f"--name=fail-count-{DATABASES}#start_0", "--update=INFINITY"]).checked()
     eventually_sync(lambda: "Stopped" in resources(standby), within_s=10, every_s=0.5)
-    history = f"//node_state[@uname='{standby.name}']//lrm_resource[@id='{DATABASES}']"
-    standby.run(["cibadmin", "--delete", "--xpath", history]).checked()
+    # No command has Pacemaker 3 probe a host and keep its fail count.
+    standby.run(["env", f"OCF_RESKEY_CRM_meta_on_node={standby.name}", str(OCF_AGENT), "monitor"])
     eventually_sync(lambda: f"Unpromoted {standby.name}" in resources(standby), within_s=10, every_s=1)
 
 
