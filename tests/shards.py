@@ -282,7 +282,15 @@ OTHERS = (
     Shard(name="drills-gateways", paths=_DRILLS, cases=("[gateways-",), is_quiet=True),
     Shard(name="drills-forwarding", paths=_DRILLS, cases=("[forwarding-",), is_quiet=True),
     Shard(name="drills-control", paths=_DRILLS, cases=("[control-",), is_quiet=True),
-    Shard(name="drills-members", paths=_DRILLS, cases=("[members-",), is_quiet=True),
+    # The limits need Raft's pre-vote. Without it, a returning member causes any number of elections.
+    Shard(
+        name="drills-members",
+        paths=_DRILLS,
+        cases=("[members-",),
+        is_quiet=True,
+        packages=(*CI_PACKAGES, *MACHINE_PACKAGES),
+        ovn=REFERENCE_OVN,
+    ),
     Shard(name="large-repairs", paths=_files("lab", "drift/large_repairs"), is_quiet=True),
     Shard(name="large-drain", paths=_files("lab", "gateways/large_drain"), is_quiet=True),
     Shard(name="large-databases", paths=_files("lab", "databases/large"), is_quiet=True),
