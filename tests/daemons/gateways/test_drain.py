@@ -29,6 +29,7 @@ from tests.waiting import eventually
 from ovenbird.controller.gateways import planned_move
 from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.records import handover_uuid
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects.kinds import Key
@@ -226,6 +227,19 @@ async def test_handover_holds_the_old_gateway_and_the_senders_until_each_step_is
     assert set(asked) == {gateway}, "g1 has not confirmed that it stopped announcing"
     await say(service, "silent", gateway)
     await eventually(lambda: not asked, within_s=15)
+
+
+async def test_next_controller_deletes_the_requests_of_an_interrupted_move(dbs: Databases) -> None:
+    async with dbs.candidate("c1") as first:
+        await first.store.ready(10)
+        await declare(first, r1="{}")
+        txn = Transaction("as a controller that is restarted during a move")
+        txn.insert("Handover", {"gateway": "g1", "request": 1, "held": True}, uuid=handover_uuid("g1", 1))
+        await first.store.client.transact(txn, timeout_s=10)
+        await eventually(lambda: first.store.state.handovers, within_s=5)
+    async with dbs.candidate("c2") as second:
+        await second.store.ready(10)
+        await eventually(lambda: second.store.revision and not second.store.state.handovers, within_s=5)
 
 
 @contextlib.asynccontextmanager

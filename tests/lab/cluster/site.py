@@ -19,7 +19,6 @@ import re
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -303,9 +302,8 @@ class Site:
         return all(one["active"] == one["home"] == one["order"][0] for one in chosen)
 
     def is_moving(self) -> bool:
-        """Return whether hosts are paused for a planned move. A controller that was killed leaves older requests."""
-        recent_ms = round(1000 * (time.time() - 10))
-        return bool(self.ovenbird_rows("Handover", "gateway", where=[["request", ">", recent_ms]]))
+        """Return whether hosts are paused for a planned move."""
+        return bool(self.ovenbird_rows("Handover", "gateway"))
 
     def reset_hold_downs(self) -> None:
         """If a gateway is unhealthy, switch the active controller to discard its hold-down, which may be long."""

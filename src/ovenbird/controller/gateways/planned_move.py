@@ -82,6 +82,8 @@ class PlannedMove:
         self._resumed: frozenset[str] = frozenset()
         """The hosts that the previous move paused."""
         self._resumed_s = self._renewed_s = -math.inf
+        self._cleaned_epoch: int | None = None
+        """The epoch in which no request is left over from another controller, or from a failed write."""
 
     def can_begin(self) -> bool:
         """Return whether the hosts of the previous move have been resumed and have installed its flows.
@@ -96,6 +98,12 @@ class PlannedMove:
             self._start(self._wait_for_recomputes(hosts, left_s))
             return False
         return True
+
+    async def delete_leftovers(self) -> None:
+        """Delete the requests of a move that was interrupted. Their hosts would count as still handing over."""
+        if self._cleaned_epoch != self._leadership.epoch:
+            self._cleaned_epoch = self._leadership.epoch
+            await self._write({}, ())
 
     def cut_short(self) -> None:
         """Resume the paused hosts now, because they have to follow a router that leaves a broken gateway."""
@@ -272,5 +280,6 @@ class PlannedMove:
             await self._store.client.transact(txn, timeout_s=WRITE_S)
         except OvsdbError as error:
             self._events.emit(GATEWAY_NOT_HELD, gateways=sorted(new), error=str(error))
+            self._cleaned_epoch = None
             return False
         return bool(new)

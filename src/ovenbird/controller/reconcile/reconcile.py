@@ -196,6 +196,7 @@ class Reconciler:
             self._work.again(network.key for network in self._store.inventory.of_kind("Network").values())
         self._work.again(self.problems.due(time.monotonic()))
         await self._process_worklist()
+        await self._planned_move.delete_leftovers()
 
     def _place(self) -> None:
         """Recompute the placement of routers on gateways if it may have changed."""
