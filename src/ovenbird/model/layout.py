@@ -263,6 +263,16 @@ class Layout:
         return self.root / "run/ovenbird/databases-active"
 
     @property
+    def databases_started(self) -> Path:
+        """Exists while Pacemaker runs the databases on this host, in either role. Created by the OCF agent."""
+        return self.root / "run/ovenbird/databases-started"
+
+    @property
+    def databases_renewed(self) -> Path:
+        """The uptime in seconds at which the OCF agent last renewed the lease of the active databases."""
+        return self.root / "run/ovenbird/databases-renewed"
+
+    @property
     def databases_guard(self) -> Path:
         """Pid file of the guard daemon, which demotes this host's active databases when necessary."""
         return self.root / "run/ovenbird/databases-guard.pid"

@@ -301,7 +301,8 @@ async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hos
 
 
 @pytest.mark.parametrize(
-    "meanwhile", ["nothing", *(pytest.param(each, marks=pytest.mark.long) for each in ("firewall-reload", "probe"))]
+    "meanwhile",
+    ["nothing", *(pytest.param(each, marks=pytest.mark.long) for each in ("reload", "probe", "reload-and-probe"))],
 )
 async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine], meanwhile) -> None:
     first, _ = hosts
@@ -322,9 +323,9 @@ async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list
     with pytest.raises((OvsdbError, TimeoutError)):
         await write(active, "during", within_s=1)
     assert (await first.tier.members[Database.NB].status()).is_leader  # only the expired lease blocks the writes
-    if meanwhile == "firewall-reload":
+    if "reload" in meanwhile:  # of the firewall
         await run("nft", "delete", "table", "inet", first.lease_table)
-    elif meanwhile == "probe":  # Pacemaker must not choose between this host and the one that has taken over
+    if "probe" in meanwhile:  # Pacemaker must not choose between this host and the one that has taken over
         assert await first.order("monitor") == STARTED
     os.kill(guard.pid, signal.SIGCONT)
 

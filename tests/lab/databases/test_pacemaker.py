@@ -22,7 +22,7 @@ from tests.lab.databases.pacemaker_support import active
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
-from ovenbird.central.active_backup.promotion import SCORE, STANDING
+from ovenbird.central.active_backup.promotion import LEASE_S, SCORE, STANDING
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.install.system_setup import OCF_AGENT
@@ -307,6 +307,40 @@ def test_one_host_stays_active_after_a_split_brain_and_the_other_replicates_it(l
     kept = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
     records = [host.path("/var/lib/ovenbird/term") for host in hosts]
     eventually_sync(lambda: all(one.read_text().split()[1:] == [kept, *lab.nodes] for one in records), within_s=20)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_former_active_host_is_not_promoted_for_a_score_that_its_agent_has_not_withdrawn_yet(lab: Lab) -> None:
+    former = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    (successor,) = (node for node in lab.nodes.values() if node is not former)
+    slow_agent = Stop(lab=lab, node=former.name, daemon="agent", limit_s=120)
+    slow_agent.inject()
+    successor.run(["attrd_updater", f"--name={SCORE}", "--update=500"]).checked()
+    network = "{kind: Network, name: late, spec: {cidr: 10.7.0.0/24}}"
+    eventually_sync(lambda: Host(successor).path(ACTIVE).exists(), within_s=10)
+    eventually_sync(lambda: successor.run(["ovenbird", "apply", "-f", "-"], stdin=network).ok, within_s=20, every_s=1)
+    former.run(["attrd_updater", f"--name={SCORE}", "--update=1000"]).checked()
+    eventually_sync(lambda: Host(former).path(ACTIVE).exists() or "Failed" in resources(former), within_s=10)
+    slow_agent.heal()
+    node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    assert node.run(["ovenbird", "get", "network", "late"]).ok
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_host_without_a_lease_starts_no_later_term(lab: Lab) -> None:
+    """The test takes the part of a standby that has replicated a later term, whose active host has failed."""
+    former = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    (standby,) = (node for node in lab.nodes.values() if node is not former)
+    record = Host(former).path("/var/lib/ovenbird/term")
+    before = record.read_text()
+    former.run(["crm_attribute", "--name=maintenance-mode", "--update=true"]).checked()
+    Stop(lab=lab, node=standby.name, daemon="agent", limit_s=60).inject()
+    former.run(["sh", "-c", "kill -STOP $(cat /run/ovenbird/databases-guard.pid)"]).checked()
+    stopped_s = time.monotonic()
+    time_of(lambda: time.monotonic() - stopped_s > LEASE_S + 2)
+    standby.run(["attrd_updater", f"--name={STANDING}", f"--update=- 99 c3 c3 {standby.name}", "--private"]).checked()
+    time_of(lambda: record.read_text() != before or time.monotonic() - stopped_s > LEASE_S + 6)
+    assert record.read_text() == before
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))

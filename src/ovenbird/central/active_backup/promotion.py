@@ -50,6 +50,8 @@ MAX_ARCHIVES = 3
 """Number of archived copies kept from terms in which this host was active."""
 SETTLED_S = 30.0
 """Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
+LEASE_S = 4
+"""The same as in the OCF agent."""
 STANDING = "ovenbird-standing"
 TAKEN_OVER = "ovenbird-taken-over"
 IDLE_REVISION = "ovenbird-idle-revision"
@@ -191,6 +193,11 @@ class Promotion:
         """Whether this host has withdrawn its promotion score. False while Pacemaker does not respond."""
         return self._step is not None and self._step.score is None
 
+    @property
+    def is_started(self) -> bool:
+        """Whether Pacemaker runs the databases here. It does not on a host in standby mode, whatever its score."""
+        return self._layout.databases_started.exists()
+
     async def run(self) -> None:
         """Check periodically until cancelled. Survives restarts of Pacemaker."""
         await run_together(self._keep_checking, self._audit_attributes)
@@ -227,11 +234,12 @@ class Promotion:
     async def _announce(self) -> None:
         """Wait for Pacemaker and publish this host's initial state."""
         while True:
-            record = read_term(read_or_empty(self._layout.term_file))
+            record, is_active = read_term(read_or_empty(self._layout.term_file)), self._layout.databases_active.exists()
             try:
                 # First, because the last active host resumes as soon as it sees this host's state.
-                await self._publish_revision(record, is_idle=not self._layout.databases_active.exists())
-                return await self._peers.publish(ReplicaStatus(term=record, in_sync=await self._replicate()))
+                await self._publish_revision(record, is_idle=not is_active)
+                standing = ReplicaStatus(term=record, is_active=is_active, in_sync=await self._replicate())
+                return await self._peers.publish(standing)
             except OvenbirdError:
                 await asyncio.sleep(CHECK_INTERVAL_S)
 
@@ -270,6 +278,7 @@ class Promotion:
             undeclared=frozenset(others).difference(self._centrals),
             revisions=revisions,
             better_connected=self.better_connected,
+            has_lost_lease=self._has_lost_lease(),
         )
         step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
         if step.status.is_active and self._begun != step.status.term.number:
@@ -286,6 +295,10 @@ class Promotion:
             await self._publish(step, is_lost=is_lost)
         if step.score is not None and not others and not has_majority:
             await self._peers.cancel_wait_for_all()
+
+    def _has_lost_lease(self) -> bool:
+        renewed_s = read_or_empty(self._layout.databases_renewed).strip()
+        return renewed_s.isdecimal() and int(time.clock_gettime(time.CLOCK_BOOTTIME)) - int(renewed_s) > LEASE_S
 
     def _is_settled(self, others: Mapping[str, ReplicaStatus], *, has_majority: bool) -> bool:
         together, since_s = self._together

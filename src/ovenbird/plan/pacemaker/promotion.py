@@ -88,6 +88,8 @@ class PromotionState:
     """While no host is active: online host, including this one -> the term and the revision of its replica."""
     better_connected: str = ""
     """A host that may be promoted and has the management network, which this host has lost."""
+    has_lost_lease: bool = False
+    """Whether this host is active only because it has not demoted itself yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -200,8 +202,10 @@ def _updated_record(seen: PromotionState) -> Term:
     """Return the active host's updated record. A successor that left is kept for a while: it may have been promoted.
 
     After a split brain, the host that Pacemaker has chosen starts a term that is later than the other host's. Pacemaker
-    has not chosen while both are active.
+    has not chosen while both are active, and never chooses a host that has lost its lease.
     """
+    if seen.has_lost_lease:
+        return seen.record
     number = seen.record.number
     rival = max((one.term.number for one in seen.others.values() if one.term.active != seen.host), default=0)
     if rival >= number:
