@@ -175,7 +175,10 @@ def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standb
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_change_is_refused_with_the_reason_while_the_active_hosts_disk_is_full(lab: Lab) -> None:
-    DiskFull(lab=lab, node=eventually_sync(lambda: active(lab), within_s=60, every_s=1)).inject()
+    fault = DiskFull(lab=lab, node=eventually_sync(lambda: active(lab), within_s=60, every_s=1))
+    if obstacle := fault.available():
+        pytest.skip(obstacle)
+    fault.inject()
     api = Client(lab.central_sockets()[:1])
     with pytest.raises(Unavailable) as caught:
         for number in range(100):  # the file's last block still has some room
