@@ -25,13 +25,13 @@ LEGEND = """\
 | --- | --- |
 | Survived | Every router had its traffic back within the [time limit](#method). |
 | Down by a known limit | At least one router stayed down [for lack of the databases](#what-needs-the-databases), which the cluster had reported beforehand. |
-| Failed | Anything else, including broken connections and a wrong status. |
+| Failed | Anything else, including a wrong status, and broken connections that [should have survived](#method). |
 | Dedicated hosts | Two gateways without workloads, a central host and a compute host. |
-| Three hosts | Each has all roles, as in the [installation tutorial](tutorial/install.md). |
+| Three hosts | Each has all roles, so there are three gateways, as in the [installation tutorial](tutorial/install.md). |
 | Two hosts | Each has all roles, and the databases are active-backup. |
 | Uplinks | A plain interface, a VLAN, a bond to two switches, and BGP. A row covers all four, unless it names some. |
 | Outage | The longest loss of any service, as a range over the labs of the row. It covers the modes `active-standby`, `shared` and `active-active`, and a foreign router with `manage_foreign_routers`. A router in the mode `gateway-router` has its own column. |
-| Connections kept | Idle TCP connections through NAT, of the same routers. Those of a `gateway-router` break in every move. |
+| Connections kept | Idle TCP connections through NAT, of the same routers. Those of a `gateway-router` break in every move, and others can when a gateway returns without the databases. |
 | Status | Whether `ovenbird status` agreed with the event and the traffic. |"""  # noqa: E501
 METHOD = """\
 To reproduce the tables, run this as root. It takes about ten minutes for each of the twelve labs:
@@ -62,7 +62,7 @@ workloads run on another host.
 
 | A cell expects | Condition |
 | --- | --- |
-| Traffic | It resumes within 10 s, or 20 s for a `gateway-router` on a central host that loses power. A lossy uplink is left within 45 s. The limit is 1 s for a drain, for a return with the databases, and for the distributed floating IP. |
+| Traffic | It resumes within 10 s. A `gateway-router` on a central host that loses power has 20 s, because ovn-northd may first have to reconnect. A lossy uplink is left within 45 s. The limit is 1 s for a drain, for a return with the databases, and for the distributed floating IP. |
 | Connections | All survive, as far as [replication](explanation/connection-replication.md#what-is-covered) covers them. That excludes a return without the databases, in which the gateway preempts. |
 | A correct status | It is read once the traffic has resumed, or 10 s after the event. From then on, it must not be HEALTHY while a router is down. Within 30 s, it must report the failed gateway, and show no working router as down or on that gateway. After the return, it must report no fault. Without the databases, it must not be HEALTHY, but need not answer. |
 

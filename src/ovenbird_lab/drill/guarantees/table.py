@@ -64,8 +64,7 @@ class Limit:
 PINNED = Limit(
     cause="gateway_routers",
     routers=(GATEWAY_ROUTER,),
-    reason="OVN binds a gateway router to the one chassis that NB names, so only a write to NB moves it. For the"
-    " same reason, it waits up to 10 s longer if its host also led NB or SB: ovn-northd must first reconnect.",
+    reason="OVN binds a gateway router to the one chassis that NB names, so only a write to NB moves it.",
 )
 WORKLOADS = Limit(
     cause="workloads",

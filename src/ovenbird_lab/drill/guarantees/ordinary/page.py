@@ -29,7 +29,7 @@ packets with stock OVN are compared with the worst of them. The BGP lab has a se
 
 One router also has ECMP routes through two firewalls. These are the upstream routers, so one of them is really down
 when they fail over or reboot, and those rows leave out its connections. Ovenbird then
-[withdraws the route](explanation/failover.md#ecmp-static-routes-with-several-next-hops), which breaks connections that
+[withdraws the route](explanation/neighbors.md#ecmp-static-routes-with-several-next-hops), which breaks connections that
 stock OVN would stall until the firewall returns."""
 _HEADS = ("Event", "Uplink", "Outage", "Stock OVN", "Connections kept", "Stock OVN", "Result")
 
