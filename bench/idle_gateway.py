@@ -8,31 +8,39 @@ It uses the lab of `bench.failover`. All routers are active on the measured gate
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import statistics
 import time
 
 from bench.changes_go_on import exit_on_sigterm
-from bench.failover import declare, gather_routers, lab_file
+from bench.failover import READY_S, declare, gather_routers, lab_file
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
+from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.plan.gateway_host.announcing.confirmation import REPORT_FOR_S
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.spec import from_yaml
 
 RUNS, IDLE_S = 5, 12.0
-CONFIRMATION_S = 0.25
-"""A gateway is not idle until it has confirmed each router that it has acquired, and no longer reports that."""
+
+
+def is_idle(lab: Lab, gateway: str) -> bool:
+    """Return whether a gateway has confirmed each router that it has acquired, and no longer reports that."""
+    select = {"op": "select", "table": "Node", "where": [["name", "==", gateway]], "columns": ["facts"]}
+    query = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select])]
+    (row,) = json.loads(lab.node("c1").run(query).checked().stdout)[0]["rows"]
+    return not any(json.loads(row["facts"]).get("outside", {}).values())
 
 
 def idle_cpu_percent(lab: Lab, routers: int) -> list[float]:
     """Return the share of a core that the agent uses with this many routers, for each run."""
     gather_routers(lab)
     declare(Client(lab.central_sockets()), routers)
-    pid, shares = lab.node(gather_routers(lab)).daemon("agent").pid, []
-    time.sleep(CONFIRMATION_S * routers + REPORT_FOR_S)
+    gateway = gather_routers(lab)
+    eventually_sync(lambda: is_idle(lab, gateway), within_s=READY_S, every_s=5)
+    pid, shares = lab.node(gateway).daemon("agent").pid, []
     for _ in range(RUNS):
         before_s, _, _ = process_counters(pid)
         time.sleep(IDLE_S)
