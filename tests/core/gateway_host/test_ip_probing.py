@@ -192,3 +192,13 @@ def test_reply_to_a_router_that_has_left_does_not_make_it_the_source_again():
 
 def test_gateway_that_has_yielded_keeps_its_sources_but_takes_no_new_one():
     assert latest_sources(["pinned", "gone"], ["claimed", "pinned"], has_yielded=True) == ("pinned",)
+
+
+def test_router_that_was_not_among_the_probed_ones_starts_no_new_measurement_when_they_leave():
+    """That would end a yield, and bring the routers back to the broken gateway."""
+    gateway, routers = Gateway(), ("r1", "r2", "r3", "r4", "pinned")
+    gateway.run(3, everything, sources=routers)
+    assert {probe.source for probe in gateway.run(5, nothing, sources=routers)} == set(routers[:4])
+    assert gateway.result.is_blocked
+    gateway.run(1, nothing, sources=("pinned",))
+    assert gateway.result.is_blocked

@@ -25,15 +25,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.chassis.switch import routed_mac
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
-from ovenbird.plan.gateway_host.probes.ip import (
-    JITTER_S,
-    MAX_SOURCES,
-    ROUND_S,
-    IpProber,
-    Probe,
-    Subject,
-    latest_sources,
-)
+from ovenbird.plan.gateway_host.probes.ip import JITTER_S, ROUND_S, IpProber, Probe, Subject, latest_sources
 from ovenbird.plan.gateway_host.probes.ip_targets import IpTargets, sources_of
 from ovenbird.plan.gateway_host.probes.messages import IpNews
 
@@ -137,7 +129,7 @@ class IpProbes:
         is_connected = not self._is_routed if connected is None else connected  # no session, no route
         return Subject(
             targets=path.addresses,
-            sources=tuple(self._served[name])[:MAX_SOURCES],
+            sources=tuple(self._served[name]),
             can_probe=is_steady and is_connected and bool(self._next_hop_mac(name)),
             has_traffic=name in self._traffic and bool(list(self._traffic[name].frames())),
             answers_host=self._host_pings.is_answered() if path.are_neighbors and name in self._traffic else None,

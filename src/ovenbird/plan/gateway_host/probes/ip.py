@@ -21,6 +21,7 @@ ROUND_S, JITTER_S = 0.5, 0.2
 REPLY_S = 0.6
 SILENT_ROUNDS, ANSWERED_ROUNDS = 5, 3
 MAX_SOURCES = 4
+"""Only the latest arrivals are probed."""
 PATHS_PER_ROUND = 8
 """Further paths take turns."""
 TRAFFIC_S = 3.0
@@ -35,7 +36,7 @@ class Subject:
 
     targets: tuple[str, ...]
     sources: tuple[str, ...]
-    """Addresses of the routers that it serves there, the latest arrival first."""
+    """Addresses of all routers that it serves there, the latest arrival first."""
     can_probe: bool
     """False while another check explains any silence, and during a planned move."""
     has_traffic: bool = False
@@ -128,7 +129,7 @@ class _Path:
 
     def next_pairs(self) -> list[tuple[str, str]]:
         """Return the source and the target of each probe of the next round, the preferred one first."""
-        sources, targets = self.subject.sources, self.subject.targets
+        sources, targets = self.subject.sources[:MAX_SOURCES], self.subject.targets
         self.rounds += 1
         if not self.has_missed_a_round:
             # The latest arrival may be the router of a trial, for which only its own replies count.
@@ -177,7 +178,8 @@ class IpProber:
             if subject.sources:
                 path.source = path.source if path.source in subject.sources else subject.sources[0]
                 # A router that leaves for a trial must not make the silence of the others weaker evidence.
-                path.source_count = max(len(subject.sources), path.source_count if path.is_silent else 0)
+                probed_count = min(len(subject.sources), MAX_SOURCES)
+                path.source_count = max(probed_count, path.source_count if path.is_silent else 0)
             path.subject = subject
             paths[name] = path
         self._paths = paths
