@@ -26,7 +26,7 @@ from tests.hosts.images import (
 from tests.hosts.network_managers import MANAGERS
 from tests.hosts.pacemaker_commands_support import TOOLS as PACEMAKER_TOOLS
 from tests.hosts.package_contents_support import TOOLS
-from tests.hosts.package_upgrade_support import EARLIER
+from tests.hosts.package_upgrade_support import BEFORE_RELEASE, EARLIER
 from tests.hosts.pair import packages_of
 from tests.hosts.upgrade_support import NEXT
 from tests.interfaces.monitoring.dashboard_support import grafana_types
@@ -62,7 +62,11 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "other_systems wheel": lambda _: (_host("bookworm"), wheels("bookworm")),
     "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
     "package": lambda release: (build(release), root_of(release)),
-    "release": lambda _: (_host("trixie"), build("bookworm")),
+    "release": lambda _: (
+        build("bookworm"),
+        root_with_file("trixie", of_commit(BEFORE_RELEASE, "trixie")),
+        root_with_downloads("trixie", *containers_support.LXC),
+    ),
     "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
     "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
     "tutorial": lambda _: (build("trixie"), root_with_downloads("trixie", *containers_support.LXC)),

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages, of_commit, version_of
-from tests.hosts.images import root_with_file
+from tests.hosts.debs import Packages, version_of
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.package_upgrade_support import EARLIER
+from tests.hosts.package_upgrade_support import EARLIER, earlier_cluster, undisturbed
 from tests.hosts.trio import Trio
-from tests.hosts.wires import OUTSIDE, Wires
+from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
-FLOWS = {"vm1": "192.168.2.13", "vm2": OUTSIDE, "vm3": "192.168.1.11"}
 SWITCH_UNITS = ("ovenbird-ovsdb-server.service", "ovenbird-ovs-vswitchd.service")
 
 
@@ -26,29 +23,8 @@ SWITCH_UNITS = ("ovenbird-ovsdb-server.service", "ovenbird-ovs-vswitchd.service"
 def trio(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """A healthy cluster of the earlier package, with the newer one on its disks."""
     release = pytestconfig.getoption("--release")
-    made = Trio(release, packages(release), disks, wires, root=root_with_file(release, of_commit(EARLIER, release)))
-    try:
-        for machine in made.all:
-            machine.power_on()
-        for machine in made.all:
-            machine.await_up()
-        made.create_cluster(makes_backup=False)
-        made.declare()
-        made.await_healthy()
+    with earlier_cluster(EARLIER, release, packages(release), disks, wires) as made:
         yield made
-    finally:
-        made.remove()
-
-
-@contextmanager
-def undisturbed(trio: Trio) -> Iterator[None]:
-    """Check that no packet is lost and no daemon restarts meanwhile."""
-    before = [trio.daemons(machine) for machine in trio.all]
-    with ExitStack() as stack:
-        for workload, address in FLOWS.items():
-            stack.enter_context(trio.no_packet_loss(workload, address))
-        yield
-    assert [trio.daemons(machine) for machine in trio.all] == before
 
 
 def versions(machine: Machine) -> dict[str, tuple[str, bool]]:

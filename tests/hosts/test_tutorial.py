@@ -1,24 +1,21 @@
-"""The installation tutorial on three Debian 13 machines: up to the web page and the purge, and ten quiet minutes."""
+"""The cluster of the installation tutorial, on three Debian 13 machines, stays quiet for ten minutes."""
 
 from __future__ import annotations
 
 import json
-import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.hosts.containers_support import LXC
 from tests.hosts.images import root_with_downloads
-from tests.hosts.machine import reboot
 from tests.hosts.manual import CENTRAL, INSTALL, Site
-from tests.hosts.wires import OUTSIDE
 from tests.lab.gateways.idle_support import LONG_S
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 RELEASE = "trixie"
-FLOATING, WEB, CLIENT = "172.16.0.101", "172.16.0.130", "198.18.0.1"
+FLOATING, CLIENT = "172.16.0.101", "198.18.0.1"
 FLOATING_IP = {"kind": "FloatingIP", "name": "vm1", "spec": {"network": "public", "port": "vm1", "address": FLOATING}}
 
 
@@ -30,34 +27,6 @@ def site(packages, disks, wires):
         yield site
     finally:
         site.remove()
-
-
-def test_web_page_is_served_after_each_reboot_and_the_purge_leaves_nothing_running(site, wires):
-    def is_served():
-        return wires.outside("curl", "--silent", "--max-time", "2", f"http://{WEB}/").stdout == "Hello from web1\n"
-
-    for section in ("Steps", "Verification", "Serve a web page"):
-        site.follow(INSTALL, section)
-    assert is_served()
-    assert wires.outside("ping", "-c2", "-W1", WEB).returncode == 1
-    assert f"nameserver {OUTSIDE}" in site["h2"].do("lxc-attach", "web1", "--", "cat", "/etc/resolv.conf")
-
-    for name in CENTRAL:
-        site.await_verdict("healthy")
-        reboot([site[name]])
-        eventually_sync(is_served, within_s=60, every_s=1)
-    site.await_verdict("healthy")
-    assert not any("checksum" in warning for warning in site.status()["warnings"])
-
-    site.follow(INSTALL, "Remove the web server")
-    site.follow(INSTALL, "Rollback")
-    site["h1"].do("ovenbird", "move-leader", "h1")  # so that a leader is purged, whose agent is gone by then
-    for name in reversed(CENTRAL):
-        output = site[name].do("apt-get", "purge", "--yes", "ovenbird", timeout_s=300)
-        assert ("no longer exists" if name == CENTRAL[0] else f"{name} was removed from the cluster") in output, output
-    for name in CENTRAL:
-        assert not re.findall(r".*(?:ovn|ovs|ovenbird|python).*", site[name].do("ss", "-Hltnp"))
-        assert not re.findall(r".*(?:ovn-|ovn[ns]b|ovenbird).*", site[name].do("ps", "-eo", "args"))
 
 
 def test_cluster_of_the_tutorial_answers_every_packet(site, wires):
