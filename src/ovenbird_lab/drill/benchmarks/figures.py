@@ -34,8 +34,8 @@ OURS, KERNEL, BASELINE = "ours", "kernel", "baseline"
 TITLE = """\
 # Benchmarks
 
-Unless a section says otherwise, a drill ran in a lab
-with the userspace datapath. [Drill method](../explanation/drill-method.md) explains how a run is measured. The page is
+Unless a section says otherwise, a drill ran in a lab with the userspace datapath. `ovenbird drill list` describes the
+fault of each drill, and [Drill method](../explanation/drill-method.md) explains how a run is measured. The page is
 generated from `figures.json` by `ovenbird drill figures`; do not edit it.
 
 Times are in milliseconds unless a section says otherwise. An **outage** is the longest gap between two delivered
