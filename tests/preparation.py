@@ -69,7 +69,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     ),
     "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
     "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
-    "tutorial": lambda _: (build("trixie"), root_with_downloads("trixie", *containers_support.LXC)),
+    "tutorial": lambda _: (build("trixie"), root_of("trixie")),
     "upgrade": lambda release: (build(release), build(NEXT[release]), root_to_upgrade(release, NEXT[release])),
 }
 NEEDS: Mapping[str, Callable[[str], object]] = {

@@ -12,7 +12,9 @@ import re
 import shutil
 import textwrap
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -171,3 +173,14 @@ class Site:
     def remove(self) -> None:
         """Stop all machines and delete their disks."""
         self.lose(*self.machines)
+
+
+@contextmanager
+def tutorial_site(package: Path, root: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+    """Boot the three machines of the installation tutorial, on which the package is not installed yet."""
+    site = Site(package, disks / "tutorial", wires)
+    try:
+        site.boot_new(*CENTRAL, root=root)
+        yield site
+    finally:
+        site.remove()

@@ -12,7 +12,7 @@ from tests.cache import CHECKOUT
 from tests.hosts.containers_support import LXC
 from tests.hosts.images import root_with_downloads
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.manual import CENTRAL, INSTALL, Site
+from tests.hosts.manual import CENTRAL, INSTALL, tutorial_site
 from tests.hosts.package_upgrade_support import BEFORE_RELEASE, earlier_cluster, undisturbed
 from tests.hosts.wires import OUTSIDE
 from tests.waiting import eventually_sync
@@ -31,7 +31,11 @@ def release(directory, *words, **environment):
 
 def copy(source, target):
     """Copy the sources to another path, with new times."""
-    skipped = shutil.ignore_patterns(".*", "reports", "dist", "tests", "__pycache__")
+
+    def skipped(directory, names):
+        at_top = (".*", "reports", "dist", "tests") if Path(directory) == source else ()
+        return shutil.ignore_patterns("__pycache__", *at_top)(directory, names)
+
     return shutil.copytree(source, target, copy_function=shutil.copy, ignore=skipped)
 
 
@@ -79,12 +83,8 @@ def signed(sources, tmp_path_factory):
 
 @pytest.fixture
 def site(signed, disks, wires):
-    site = Site(package_in(signed), disks / "tutorial", wires)
-    try:
-        site.boot_new(*CENTRAL, root=root_with_downloads(DEBIAN, *LXC))
+    with tutorial_site(package_in(signed), root_with_downloads(DEBIAN, *LXC), disks, wires) as site:
         yield site
-    finally:
-        site.remove()
 
 
 def test_two_builds_are_identical(sources, signed, tmp_path):

@@ -6,9 +6,8 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.hosts.containers_support import LXC
-from tests.hosts.images import root_with_downloads
-from tests.hosts.manual import CENTRAL, INSTALL, Site
+from tests.hosts.images import root_of
+from tests.hosts.manual import INSTALL, tutorial_site
 from tests.lab.gateways.idle_support import LONG_S
 from tests.waiting import eventually_sync
 
@@ -21,12 +20,8 @@ FLOATING_IP = {"kind": "FloatingIP", "name": "vm1", "spec": {"network": "public"
 
 @pytest.fixture
 def site(packages, disks, wires):
-    site = Site(packages(RELEASE), disks / "tutorial", wires)
-    try:
-        site.boot_new(*CENTRAL, root=root_with_downloads(RELEASE, *LXC))
+    with tutorial_site(packages(RELEASE), root_of(RELEASE), disks, wires) as site:
         yield site
-    finally:
-        site.remove()
 
 
 def test_cluster_of_the_tutorial_answers_every_packet(site, wires):
