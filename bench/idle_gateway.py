@@ -20,6 +20,7 @@ from bench.line import Goal, print_line
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.spec import from_yaml
 
@@ -27,10 +28,8 @@ RUNS, IDLE_S = 5, 12.0
 
 
 def is_idle(lab: Lab, gateway: str) -> bool:
-    """Return whether a gateway has confirmed each router that it has acquired, and no longer reports that."""
-    select = {"op": "select", "table": "Node", "where": [["name", "==", gateway]], "columns": ["facts"]}
-    query = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select])]
-    (row,) = json.loads(lab.node("c1").run(query).checked().stdout)[0]["rows"]
+    """Return whether the last takeover is so old that the gateway no longer reports it."""
+    (row,) = ovenbird_rows(lab.node("c1"), "Node", "facts", where=[["name", "==", gateway]])
     return not any(json.loads(row["facts"]).get("outside", {}).values())
 
 

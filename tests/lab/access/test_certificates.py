@@ -39,6 +39,7 @@ from ovenbird.pki.key_files import read_ca, read_cas, write_host
 from ovenbird.pki.tokens import read_token
 from ovenbird.plan.status.certificates import DAY_S
 from ovenbird.process.daemons.schemas import SCHEMAS
+from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
 from ovenbird_lab.lab.process import Process
@@ -146,9 +147,7 @@ def change(table: str, column: str, name: str, row: dict) -> dict:
 
 def reported(node: Node) -> set[str]:
     """Return the hosts that have a report in the Ovenbird database."""
-    select = {"op": "select", "table": "Node", "where": [], "columns": ["name"]}
-    words = ["ovsdb-client", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select])]
-    return {row["name"] for row in json.loads(node.run(words).checked(subject="select").stdout)[0]["rows"]}
+    return {row["name"] for row in ovenbird_rows(node, "Node", "name")}
 
 
 @pytest.mark.ci

@@ -30,6 +30,7 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.run.setup import change_controller
+from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 from ovenbird_lab.lab.wiring import in_network_of
@@ -236,11 +237,7 @@ class Site:
 
     def ovenbird_rows(self, table: str, *columns: str, where: Sequence[Any] = ()) -> list[dict[str, Any]]:
         """Return rows of the Ovenbird database in OVSDB's JSON format."""
-        select = {"op": "select", "table": table, "where": list(where), "columns": list(columns)}
-        argv = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select])]
-        done = self.central().run(argv, timeout_s=10).checked(subject="query")
-        found: list[dict[str, Any]] = json.loads(done.stdout)[0]["rows"]
-        return found
+        return ovenbird_rows(self.central(), table, *columns, where=where)
 
     # Packets.
 

@@ -17,6 +17,7 @@ from ovenbird_lab.drill.connections.traffic import PORT, Endpoint
 from ovenbird_lab.drill.load.testbed import attach, document, wait_attached
 from ovenbird_lab.drill.run.cluster_settings import configure
 from ovenbird_lab.drill.run.lab_api import LabApi
+from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, Workload
 from ovenbird_lab.lab.readiness import wait_ready
@@ -111,10 +112,8 @@ class LabCluster:
 
     def wait_handed_over(self) -> None:
         """Wait until the old gateway of a move has stopped forwarding."""
-        query = json.dumps(["Ovenbird", {"op": "select", "table": "Handover", "where": [], "columns": ["held"]}])
-        argv = ["ovsdb-client", "--no-leader-only", "query", "unix:/run/ovenbird/db.sock", query]
         central = self.lab.running_centrals()[0]
-        wait_until("the handover is over", lambda: not json.loads(central.run(argv).checked().stdout)[0]["rows"])
+        wait_until("the handover is over", lambda: not ovenbird_rows(central, "Handover", "held"))
 
 
 class Site(LabCluster):
