@@ -16,7 +16,7 @@ from tests.waiting import eventually
 
 from ovenbird.agent.status.facts import gather_facts
 from ovenbird.agent.status.repairs import RepairCollector
-from ovenbird.central.active_backup.promotion import FORMER_KEPT, Promotion
+from ovenbird.central.active_backup.promotion import FORMER_KEPT, LEASE_S, Promotion
 from ovenbird.central.active_backup.tier import NOT_IN_SYNC, ActiveBackupTier
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
@@ -477,3 +477,7 @@ async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
         assert not looking.done()
     finally:
         looking.cancel()
+
+
+def test_agent_and_ocf_agent_agree_on_the_length_of_the_lease() -> None:
+    assert f"\nLEASE_S={LEASE_S}\n" in AGENT.read_text()

@@ -27,6 +27,7 @@ from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.install.system_setup import OCF_AGENT
 from ovenbird.model.errors import OvenbirdError, Unavailable
+from ovenbird.model.layout import Layout
 from ovenbird.plan.pacemaker.resources import ADDRESS, DATABASES
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
 from ovenbird_lab.lab.lab import Lab
@@ -339,10 +340,16 @@ def test_host_without_a_lease_starts_no_later_term(lab: Lab) -> None:
     former.run(["crm_attribute", "--name=maintenance-mode", "--update=true"]).checked()
     Stop(lab=lab, node=standby.name, daemon="agent", limit_s=60).inject()
     former.run(["sh", "-c", "kill -STOP $(cat /run/ovenbird/databases-guard.pid)"]).checked()
-    stopped_s = time.monotonic()
-    time_of(lambda: time.monotonic() - stopped_s > LEASE_S + 2)
-    standby.run(["attrd_updater", f"--name={STANDING}", f"--update=- 99 c3 c3 {standby.name}", "--private"]).checked()
-    time_of(lambda: record.read_text() != before or time.monotonic() - stopped_s > LEASE_S + 6)
+    renewed = Host(former).path(str(Layout().databases_renewed))
+    eventually_sync(
+        lambda: time.clock_gettime(time.CLOCK_BOOTTIME) > int(renewed.read_text()) + LEASE_S + 1, within_s=10
+    )
+    standing = ["attrd_updater", f"--name={STANDING}"]
+    standby.run([*standing, f"--update=- 99 c3 c3 {standby.name}", "--private"]).checked()
+    eventually_sync(lambda: " 99 " in former.run([*standing, "--query", "--all"]).stdout, within_s=10)
+    # The agent restores its own attribute at the end of a check, in which it has read the standby's.
+    former.run([*standing, "--update=lost", "--private"]).checked()
+    eventually_sync(lambda: "lost" not in former.run([*standing, "--query"]).stdout, within_s=20)
     assert record.read_text() == before
 
 

@@ -7,6 +7,7 @@ from tests.lab.guest_events import shell
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
 
+from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.faults import LinkDown, heal
 from ovenbird_lab.lab.lab import Lab
 
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600), pytest.mark.topology(To
 
 
 def active(lab: Lab) -> list[str]:
-    return [name for name, node in lab.nodes.items() if node.path("/run/ovenbird/databases-active").exists()]
+    return [name for name, node in lab.nodes.items() if node.path(str(Layout().databases_active)).exists()]
 
 
 def ring(lab: Lab) -> str:
@@ -52,7 +53,7 @@ def test_active_host_does_not_make_way_for_a_host_in_standby_mode(lab: Lab) -> N
     (first,) = active(lab)
     (other,) = (node for name, node in lab.nodes.items() if name != first)
     shell(other, f"crm_standby --node {other.name} --update on")
-    eventually_sync(lambda: not other.path("/run/ovenbird/databases-started").exists(), within_s=10)
+    eventually_sync(lambda: not other.path(str(Layout().databases_started)).exists(), within_s=10)
     shell(other, "nft 'add table ip pings; add chain ip pings in { type filter hook input priority 0; }'")
     shell(other, "nft add rule ip pings in icmp type echo-request counter drop")
     seen = []

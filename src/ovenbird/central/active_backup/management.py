@@ -29,12 +29,11 @@ async def watch_management(cluster: Cluster, host: Host, promotion: Promotion) -
             if answering := await asyncio.to_thread(ping, asked, source=host.address, tries=2, wait_s=PING_S):
                 break
         reach = CONNECTED if answering else NO_ANSWER if await _has_carrier(host.address) else NO_CARRIER
-        if not promotion.is_started:
-            reach = NO_CARRIER  # the active host must not make way for one that cannot be promoted
-        before, rounds, better = reach, rounds + 1 if reach == before else 0, ""
+        offered = reach if promotion.is_started else None  # only a host that can be promoted is compared
+        before, rounds, better = offered, rounds + 1 if offered == before else 0, ""
         with suppress(OvenbirdError):  # Pacemaker is not running
             if rounds % REPUBLISH_ROUNDS == 0:
-                await peers.publish_reach(reach)
+                await peers.publish_reach(offered)
             if reach != CONNECTED and rounds >= SETTLE_ROUNDS:
                 better = better_connected(host.name, await peers.reach(), await peers.scores())
         promotion.better_connected = better

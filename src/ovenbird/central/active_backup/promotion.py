@@ -117,9 +117,9 @@ class PeerAttributes:
         output = await run("attrd_updater", f"--name={REACH}", "--query", "--all")
         return {host: int(value) for host, value in _VALUE.findall(output) if value.isdecimal()}
 
-    async def publish_reach(self, reach: int) -> None:
-        """Publish that for this host. Raises `OvenbirdError`."""
-        await _set_private_attribute(REACH, str(reach))
+    async def publish_reach(self, reach: int | None) -> None:
+        """Publish or withdraw that for this host. Raises `OvenbirdError`."""
+        await _set_private_attribute(REACH, "-" if reach is None else str(reach))
 
     async def has_majority(self) -> bool:
         """Whether this host has Corosync quorum. Raises `OvenbirdError`."""
