@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 from typing import Any
@@ -14,7 +15,7 @@ from tests.lab.cluster.gateways.gateway_health_support import HOLD_DOWN_S, answe
 from tests.lab.cluster.site import FULL, GATEWAYS, OUTSIDE, R1, Site, ping
 from tests.waiting import complete_lines, eventually, eventually_sync
 
-from ovenbird_lab.lab.faults import ClockJump, Fault, Kill, LinkDown, NextHopCut, Stop
+from ovenbird_lab.lab.faults import ClockJump, Fault, Kill, LinkDown, NextHopCut, Stop, UplinkLoss
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
@@ -236,3 +237,21 @@ def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable
         assert f"dl_dst={mac}" in node.run(["ovs-ofctl", "dump-flows", "br-int", "table=8"], timeout_s=10).stdout
     finally:
         node.run(["umount", "--lazy", program], timeout_s=10).checked()
+
+
+async def test_lossy_uplink_is_reported_and_moves_no_router_by_default(breakable: Site) -> None:
+    site = breakable
+    active = site.active("r1")
+
+    def reported() -> set[str]:
+        return {one["subject"] for one in site.status()["reasons"] if one["rule"] == "gateway.loss"}
+
+    async with GatewayWatch(site.southbound_remotes(), PORTS["r1"]) as watch:
+        await eventually(lambda: watch.chassis == active, within_s=10)
+        UplinkLoss(lab=site.lab, node=active, percent=20).inject()
+        # With `move_on_loss`, the router would have left long before these pings end.
+        pings = ["ping", "-q", "-c300", "-i0.1", "-W1", R1]
+        summary = (await asyncio.to_thread(site.outside.run, pings, timeout_s=60)).stdout
+        assert await eventually(reported, within_s=10) == {active}
+        assert {claim.chassis for claim in watch.history} == {active}
+    assert 200 < int(summary.partition(" received")[0].split()[-1]) < 280, summary
