@@ -86,7 +86,9 @@ def test_replica_in_sync_until_the_failure_is_promoted():
 )
 def test_successor_is_promoted_only_if_it_is_ahead_of_the_last_active_host(revisions, promoted):
     views = (seen_by("h1", "7 h1 h1", h2="- 7 h1 h1 h2"), seen_by("h2", "7 h1 h1 h2", h1="- 7 h1 h1"))
-    assert [one.host for one in views if promotion_score(replace(one, revisions=revisions))[0]] == [promoted]
+    decisions = {one.host: decide_promotion(replace(one, revisions=revisions), was_successor=False) for one in views}
+    assert [host for host, one in decisions.items() if one.score] == [promoted]
+    assert promoted in decisions[promoted].status.term.successors, "the OCF agent promotes no other host"
 
 
 def test_new_databases_have_no_active_host():

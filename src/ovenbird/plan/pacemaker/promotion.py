@@ -153,11 +153,12 @@ def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
     follow = max((one.term.number for one in seen.others.values() if one.is_active), default=0)
     in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
     is_successor = in_sync or (was_successor and not follow and seen.has_majority)
-    standing = ReplicaStatus(term=record, in_sync=in_sync)
     blocker = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
     if ahead := _ahead_of_last_active(record, seen.revisions):
         why = f"{ahead} has newer data than {record.active}, whose disk was reverted"
         blocker = None if ahead == seen.host else PromotionBlocker(why=why)
+        record = replace(record, successors=record.successors | {ahead})  # the snapshot may be older than its sync
+    standing = ReplicaStatus(term=record, in_sync=in_sync)
     score = None if blocker else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
     return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, blocker=blocker)
 
