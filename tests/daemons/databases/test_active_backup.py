@@ -8,6 +8,7 @@ import re
 import shutil
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -91,11 +92,11 @@ class Machine:
         self._room = room
         self._parts: list[asyncio.Task[None]] = []
 
-    def boot(self) -> None:
+    def boot(self, guard: Path = AGENT) -> None:
         host = self._cluster.host(self.name)
         assert host is not None
         self.peers = self._room.peers(self.name)
-        self.tier = ActiveBackupTier(self._cluster, host, self.layout, self.peers, AGENT)
+        self.tier = ActiveBackupTier(self._cluster, host, self.layout, self.peers, guard)
         runs = [server.run() for server in self.tier.members.values()]
         self._parts = [asyncio.create_task(run) for run in (*runs, self.tier.run_upkeep(), self.tier.run_northd())]
 
@@ -449,6 +450,28 @@ async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts
     await eventually(lambda: second.score() == 50, within_s=10)
     await eventually(lambda: "h2 has newer data than h1" in first.layout.databases_held.read_text(), within_s=10)
     await eventually(lambda: first.score() is None, within_s=10)
+
+
+@pytest.mark.long
+async def test_standby_becomes_a_successor_while_the_guard_of_an_earlier_build_runs(hosts, tmp_path: Path) -> None:
+    """An upgrade leaves the guard running. Earlier ones renew the lease without recording the time."""
+    first, second = hosts
+    earlier = tmp_path / "earlier-agent"
+    earlier.write_text(AGENT.read_text().replace('echo "$now_s" > "$renewed"', "true"))
+    assert earlier.read_text() != AGENT.read_text()
+    await first.start()
+    await second.start()
+    for host in hosts:
+        await host.lose_power()
+    first.boot(guard=earlier)
+    await first.start()
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    outlived_s = time.monotonic() + LEASE_S + 2
+    while time.monotonic() < outlived_s:
+        assert await first.order("monitor") == PROMOTED
+    second.boot()
+    await eventually(lambda: second.score() == 50, within_s=20)
 
 
 async def declare(host: Machine, *, revision: int, name: str) -> None:
