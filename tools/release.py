@@ -28,6 +28,8 @@ _UNRELEASED = "## [Unreleased]"
 @click.option("--directory", default="dist", show_default=True, type=click.Path(file_okay=False, path_type=Path))
 def main(number: str | None, key: str | None, directory: Path) -> None:
     """Build the files of a release in a subdirectory that is named after the version, and print its path."""
+    if not all(package.contact()):
+        click.echo("warning: pyproject.toml has no maintainer's address or no homepage", err=True)
     if number is not None:
         cut(CHECKOUT, number, datetime.now(UTC))
         click.echo(f"the sources are now release {number}; commit them, and run scripts/release")
@@ -37,8 +39,6 @@ def main(number: str | None, key: str | None, directory: Path) -> None:
     built = version.build_version()
     if version.release_time(CHECKOUT) is None:
         click.echo(f"warning: {built} is a development build; `--cut NUMBER` makes a release", err=True)
-    if not all(package.contact()):
-        click.echo("warning: pyproject.toml has no maintainer's address or no homepage", err=True)
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=directory) as work:
         files, result = Path(work, "files"), directory / f"ovenbird-{built}"
