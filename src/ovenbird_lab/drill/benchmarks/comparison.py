@@ -26,7 +26,7 @@ Ovenbird's agents stopped, and with BFD either at Ovenbird's default timers or a
 failover** means that in every run the outage lasted until the drill repaired the fault. TCP and Return are medians;
 Return is not measured for stock OVN."""
 KERNEL_INTRODUCTION = """\
-Measured by `scripts/compare-stock --kernel` with the same drills, in a four-node lab in an [emulated
+Measured by `scripts/compare-stock --kernel` with three of these drills, in a four-node lab in an [emulated
 machine](../testing.md#kernel-datapath) with Debian's kernel. Its clock counts instructions, so load on the host does
 not affect the results. An outage still varies with the moment of the fault, by up to the interval of the probes that
 detect it. Each run takes minutes there, so stock OVN runs only with Ovenbird's BFD timers."""
