@@ -38,6 +38,7 @@ from ovenbird.plan.gateway_host.announcing.schedule import (
     ServedAddresses,
     announcements,
 )
+from ovenbird.plan.gateway_host.forwarding.decision import Decision
 from ovenbird.plan.objects.rows import ANNOUNCED6
 from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import wait_event
@@ -78,6 +79,9 @@ class Announcer:
         self._woken = asyncio.Event()
         self._flows_changed = asyncio.Event()
         self._known: Mapping[Announcement, Owner] = {}
+        self._followed = Decision()
+        self._on_uplinks: frozenset[Announcement] = frozenset()
+        """The addresses of `_followed` that are not on routed physical networks."""
         self._schedule = Schedule()
         self._defended: set[Announcement] = set()
         """Addresses that are due because of a conflict, and therefore do not wait behind refreshes."""
@@ -211,19 +215,23 @@ class Announcer:
 
     def _follow_decision(self) -> frozenset[Announcement]:
         """Update the schedule and the routes, and return the addresses that are announced with frames."""
-        decision, now_s = self._forwarding.decision, time.monotonic()
-        self._confirmation.set_served(decision.answering)
-        framed = frozenset(address for address in decision.answering if address.physnet in self._host.uplinks)
+        decision = self._forwarding.decision
+        if decision != self._followed:  # this runs for every frame, and the work grows with the routers
+            self._followed = decision
+            self._confirmation.set_served(decision.answering)
+            self._on_uplinks = frozenset(one for one in decision.answering if one.physnet in self._host.uplinks)
+            self._schedule_frames(self._on_uplinks - decision.rules.suppressed)
         if self._routed is not None:
-            routes = decision.answering - framed - decision.withdrawn
+            routes = decision.answering - self._on_uplinks - decision.withdrawn
             is_known = self._admission.is_followed and Feature.ANNOUNCEMENTS not in self._off
             self._routed.set_served(ServedAddresses(addresses=routes, is_known=self._has_read and is_known))
-        framed -= decision.rules.suppressed
-        if new := self._schedule.set_addresses(framed, now_s):
+        return self._on_uplinks - decision.rules.suppressed
+
+    def _schedule_frames(self, framed: frozenset[Announcement]) -> None:
+        if new := self._schedule.set_addresses(framed, time.monotonic()):
             _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
         for physnet, pacer in self._pacers.items():
             pacer.set_served(frozenset(address for address in framed if address.physnet == physnet))
-        return framed
 
     async def _reannounce(self) -> None:
         """Announce again whenever another gateway fails or recovers: it may have announced the same addresses."""

@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from ipaddress import ip_address
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -266,6 +267,7 @@ def _bindings(replica: Replica, ports: Mapping[str, _Port]) -> Iterator[_Binding
             yield _Binding(uuid=uuid, neighbor=neighbor, port=port, at_ms=row["timestamp"])
 
 
+@lru_cache(maxsize=4096)  # each router has a binding for the same next hop, and every change rereads them all
 def _is_well_formed(address: str, mac: str) -> bool:
     """Return whether both have the form that ovn-controller writes. Any chassis can write any text to SB."""
     try:
