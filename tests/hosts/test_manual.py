@@ -69,7 +69,7 @@ def stop_northbound(machine: Machine) -> None:
 
 
 def test_every_section_with_commands_has_a_test() -> None:
-    source = Path(__file__).read_text("utf-8")
+    source = "".join(Path(__file__).with_stem(name).read_text("utf-8") for name in ("test_manual", "test_release"))
     for name, page in (("INSTALL", INSTALL), ("RECOVERY", RECOVERY)):
         for section in re.split(r"(?m)^## ", (CHECKOUT / "docs" / page).read_text("utf-8")):
             heading = section.partition("\n")[0]

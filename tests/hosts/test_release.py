@@ -101,8 +101,9 @@ def test_tutorial_serves_a_web_page_after_each_reboot_and_the_purge_leaves_nothi
 
     for name in CENTRAL:
         install_from(signed, site[name])
-    for section in ("Steps", "Verification", "Serve a web page"):
-        site.follow(INSTALL, section)
+    site.follow(INSTALL, "Steps")
+    site.follow(INSTALL, "Verification")
+    site.follow(INSTALL, "Serve a web page")
     assert is_served()
     assert wires.outside("ping", "-c2", "-W1", WEB).returncode == 1
     assert f"nameserver {OUTSIDE}" in site["h2"].do("lxc-attach", "web1", "--", "cat", "/etc/resolv.conf")
