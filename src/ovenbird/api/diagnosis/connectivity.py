@@ -42,8 +42,10 @@ from ovenbird.plan.trace.endpoints import Endpoint, resolve_target
 from ovenbird.plan.trace.flow import DropReason, Protocol
 from ovenbird.plan.trace.path import TraceResult
 from ovenbird.plan.workloads.inventory import State
+from ovenbird.process.waiting import async_attempts
 
 READY_S = 4.0
+ATTACH_S, ATTACH_POLL_S = 5.0, 0.25
 RESPONSE_TIMEOUT_S = 10.0
 """How long to wait for the hosts, which need at most 3 s."""
 MAX_LISTED = 20
@@ -71,7 +73,7 @@ class Connectivity:
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)
-        attachments = {each["port"]: each for each in attachments_json(self._service)}
+        attachments = await self._settled_attachments()
         guests = self._guests(set(named) - attachments.keys())
         places = _workload_hosts(guests | attachments, named)
         # A guest may ignore pings, so it is a target only by name, or if there is no other workload.
@@ -95,6 +97,14 @@ class Connectivity:
             "left_out": {} if named else _unattached(attachments),
             "without_keys": [reason.message for reason in no_keys_reasons(self._keyless_pairs())],
         }
+
+    async def _settled_attachments(self) -> dict[str, Workload]:
+        """Return the attachments. A check often follows a change or a restore, which the hosts are still applying."""
+        async for _ in async_attempts(ATTACH_S, ATTACH_POLL_S):
+            found = attachments_json(self._service)
+            if all(each["status"].get("state", State.PENDING) != State.PENDING for each in found):
+                break
+        return {each["port"]: each for each in found}
 
     def _guests(self, named: Collection[str]) -> dict[str, Workload]:
         """Return the guests of the declared ports. Raises UserError if a named one belongs to another system."""

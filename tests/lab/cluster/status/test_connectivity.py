@@ -10,6 +10,7 @@ from tests.lab.listening import serving, udp_sink
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, UserError
+from ovenbird_lab.drill.load.testbed import attach
 
 pytestmark = pytest.mark.lab
 
@@ -41,6 +42,16 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
     # No state is left behind.
     assert not site.ovenbird_rows("Request", "key")
     eventually_sync(lambda: not any("echoes" in site.facts(host) for host in set(HOME.values())), within_s=10)
+
+
+def test_workload_that_its_host_is_still_attaching_is_tested(site: Site) -> None:
+    site.apply("kind: Port\nname: newest\nspec: {network: blue}\n")
+    try:
+        attach(site.api, "newest", "n1")
+        assert {ping["state"] for ping in check(site, "newest").values()} == {"answered"}
+    finally:
+        site.cli("port", "detach", "newest")
+        site.delete(("Port", "newest"))
 
 
 def test_unresponsive_workload_is_distinguished_from_a_small_path_mtu(breakable: Site) -> None:
