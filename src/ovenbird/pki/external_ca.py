@@ -16,7 +16,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import dsa, ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.pki.ca import CertificateAuthority, SigningKey
@@ -96,10 +96,12 @@ def _weaknesses(certificate: x509.Certificate) -> Iterator[Problem]:
     """Yield the reasons why TLS would reject a chain that contains this certificate."""
     name, key = certificate.subject.rfc4514_string(), certificate.public_key()
     hint = f"have it reissued with RSA of {MIN_RSA_BITS} bits or more, or with P-256, P-384 or P-521"
-    if isinstance(key, rsa.RSAPublicKey | dsa.DSAPublicKey) and key.key_size < MIN_RSA_BITS:
-        yield Problem(message=f"the key of {name} is too weak for TLS: {key.key_size} bits", hint=hint)
-    elif isinstance(key, ec.EllipticCurvePublicKey) and key.key_size < MIN_CURVE_BITS:
-        yield Problem(message=f"the key of {name} is too weak for TLS: curve {key.curve.name}", hint=hint)
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        if key.key_size < MIN_CURVE_BITS:
+            yield Problem(message=f"the key of {name} is too weak for TLS: curve {key.curve.name}", hint=hint)
+    # RSA or DSA. The library warns when its DSA classes are named.
+    elif (bits := getattr(key, "key_size", MIN_RSA_BITS)) < MIN_RSA_BITS:
+        yield Problem(message=f"the key of {name} is too weak for TLS: {bits} bits", hint=hint)
     # TLS does not check the signature of a root.
     if certificate.issuer != certificate.subject and (digest := _weak_digest(certificate)):
         hint = "have it reissued with SHA-256 or better"
