@@ -17,9 +17,12 @@ from bench.changes_go_on import exit_on_sigterm
 from bench.failover import READY_S, declare, gather_routers, lab_file
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
-from tests.waiting import eventually_sync
+from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird.host.gateways.announcing.announcer import ANNOUNCED
+from ovenbird.host.gateways.announcing.confirmation import CONFIRMED
+from ovenbird.plan.gateway_host.announcing.confirmation import MAX_TIMED
 from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.spec import from_yaml
@@ -33,12 +36,23 @@ def is_idle(lab: Lab, gateway: str) -> bool:
     return not any(json.loads(row["facts"]).get("outside", {}).values())
 
 
+def has_confirmed_all(lab: Lab, gateway: str) -> bool:
+    """Return whether the upstream router has confirmed every router. Within the ARP budget, 500 take minutes.
+
+    A gateway times a few confirmations of each takeover. Of the others, it logs only the last.
+    """
+    records = map(json.loads, complete_lines(lab.node(gateway).logs()["agent"]))
+    *_, last = (record for record in records if record["event"] in (ANNOUNCED, CONFIRMED))
+    return last["event"] == CONFIRMED and last.get("answered_ms") is None
+
+
 def idle_cpu_percent(lab: Lab, routers: int) -> list[float]:
     """Return the share of a core that the agent uses with this many routers, for each run."""
     gather_routers(lab)
     declare(Client(lab.central_sockets()), routers)
     gateway = gather_routers(lab)
     eventually_sync(lambda: is_idle(lab, gateway), within_s=READY_S, every_s=5)
+    eventually_sync(lambda: routers <= MAX_TIMED or has_confirmed_all(lab, gateway), within_s=READY_S, every_s=5)
     pid, shares = lab.node(gateway).daemon("agent").pid, []
     for _ in range(RUNS):
         before_s, _, _ = process_counters(pid)
