@@ -15,6 +15,7 @@ import ssl
 import stat
 import subprocess
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
@@ -178,6 +179,25 @@ def test_user_logs_in_and_works_remotely(encrypted: Central, workstation: Callab
     assert "`ovenbird access add anna --role ROLE` on a central host" in out.err
     assert workstation("context", "remove", "blue").status == 0
     assert "ovenbird login" in workstation("--context", "blue", "get").err
+
+
+def test_remote_command_waits_for_an_agent_that_restarts(
+    encrypted: Central, workstation: Callable[..., Done], tmp_path: Path
+) -> None:
+    assert workstation("login", "-", given=token(encrypted, "dora", "read")).status == 0
+    (file,) = tmp_path.glob("ovenbird/contexts/*.json")
+    stored = json.loads(file.read_text())
+    file.write_text(json.dumps({**stored, "doors": [*stored["doors"], UNUSED]}))
+    encrypted.stop_api()
+    with ThreadPoolExecutor() as pool:
+        try:
+            with socket.create_server((UNUSED, JOIN_PORT)) as second_host:
+                second_host.settimeout(30)
+                running = pool.submit(workstation, "get")
+                second_host.accept()[0].close()  # the first host has refused the connection by now
+        finally:
+            encrypted.start_api(cluster=replace(encrypted.cluster, tls=str(encrypted.directory / "keys")))
+        assert running.result().status == 0, running.result()
 
 
 def test_read_only_user_cannot_change_anything(encrypted: Central, workstation: Callable[..., Done]) -> None:

@@ -67,11 +67,11 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
 
 def _fetch_context(login_token: LoginToken) -> contexts.Context:
     """Verify the cluster's CA against the token, then fetch the context from the cluster."""
-    from ovenbird.client.client import Client
+    from ovenbird.cli.shell.api_client import RemoteClient
     from ovenbird.client.remote import RemoteServer
     from ovenbird.pki.tokens import pinned_certificates
 
-    unverified = Client([RemoteServer(address) for address in login_token.doors])
+    unverified = RemoteClient([RemoteServer(address) for address in login_token.doors])
     answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
     trusted = next(filter(None, (pinned_certificates(each, login_token.authorities) for each in answers)), "")
     if not trusted:
@@ -91,7 +91,7 @@ def _fetch_context(login_token: LoginToken) -> contexts.Context:
         trusted=trusted,
         secret=login_token.secret,
     )
-    client = Client(first.servers())
+    client = RemoteClient(first.servers())
     answer = client.get("/v1/context", timeout_s=REQUEST_TIMEOUT_S)
     return first.updated(answer, str(client.servers[0]))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -27,6 +28,8 @@ LAUNCH_TIMEOUT_S = 5.0
 """Time from `systemctl start` until the agent's process exists, on a busy host."""
 SLOW_TIMEOUT_S = 45.0
 """Time limit for a server that is known to be there. It is longer than the server's own."""
+RESTART_TIMEOUT_S = 5.0
+"""How long an agent that restarts refuses connections, on a busy host."""
 POLL_S = 0.1
 
 T = TypeVar("T")
@@ -79,4 +82,20 @@ class LocalClient(EscapingClient):
                     raise
                 if time.monotonic() > deadline_s:
                     raise Slow(error.message, code=error.code, evidence=error.evidence, hint=error.hint) from None
+            time.sleep(POLL_S)
+
+
+class RemoteClient(Client):
+    """A client for other hosts that waits while their agents restart. All do when the cluster's settings change."""
+
+    def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
+        """Yield the responses. Only a host that refuses the connection is known to be running."""
+        deadline_s = time.monotonic() + min(timeout_s, RESTART_TIMEOUT_S)
+        while True:
+            try:
+                yield from super().responses(method, path, body, timeout_s=timeout_s)
+                return
+            except Unavailable as error:
+                if os.strerror(errno.ECONNREFUSED) not in error.evidence or time.monotonic() > deadline_s:
+                    raise
             time.sleep(POLL_S)

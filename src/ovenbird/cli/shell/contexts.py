@@ -14,7 +14,7 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 
-from ovenbird.cli.shell.api_client import EscapingClient
+from ovenbird.cli.shell.api_client import EscapingClient, RemoteClient
 from ovenbird.cli.shell.output import say
 from ovenbird.client.client import Server
 from ovenbird.client.remote import CONTEXT_HEADER, RemoteServer
@@ -107,7 +107,7 @@ def chosen() -> str:
     return ""
 
 
-class ContextClient(EscapingClient):
+class ContextClient(RemoteClient, EscapingClient):
     """A client for a context. It saves which host responded, so an offline host delays only one command."""
 
     def __init__(self, name: str) -> None:
