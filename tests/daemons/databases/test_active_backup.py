@@ -457,13 +457,14 @@ async def test_standby_becomes_a_successor_while_the_guard_of_an_earlier_build_r
     """An upgrade leaves the guard running. Earlier ones renew the lease without recording the time."""
     first, second = hosts
     earlier = tmp_path / "earlier-agent"
-    earlier.write_text(AGENT.read_text().replace('echo "$now_s" > "$renewed"', "true"))
+    earlier.write_text(re.sub(r'(echo "\$now_s" >|touch) "\$renewed"', "true", AGENT.read_text()))
     assert earlier.read_text() != AGENT.read_text()
     await first.start()
     await second.start()
     for host in hosts:
         await host.lose_power()
     first.boot(guard=earlier)
+    await eventually(lambda: daemon.find(first.tier.guard.spec), within_s=10)
     await first.start()
     await eventually(lambda: first.score() == 100, within_s=10)
     assert await first.order("promote") == 0
