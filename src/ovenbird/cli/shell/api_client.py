@@ -67,35 +67,39 @@ def is_expected() -> bool:
     return False
 
 
-class LocalClient(EscapingClient):
-    """A client for this host's API that waits while the agent starts."""
+class _WaitingClient(Client):
+    """A client that tries again while an agent starts."""
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """Yield the single response. A change that the server received is never resent; that raises `Timeout`."""
-        deadline_s = time.monotonic() + min(timeout_s, SLOW_TIMEOUT_S)
+        """Yield the responses. A change that a server received is never resent; that raises `Timeout`."""
+        began_s = time.monotonic()
         while True:
             try:
                 yield from super().responses(method, path, body, timeout_s=timeout_s)
                 return
             except Unavailable as error:
-                if error.code != "no_server" or isinstance(error, Denied) or not is_expected():
+                if not self._keeps_waiting(error, began_s, timeout_s):
                     raise
-                if time.monotonic() > deadline_s:
-                    raise Slow(error.message, code=error.code, evidence=error.evidence, hint=error.hint) from None
             time.sleep(POLL_S)
 
+    def _keeps_waiting(self, error: Unavailable, began_s: float, timeout_s: float) -> bool:
+        raise NotImplementedError
 
-class RemoteClient(Client):
+
+class LocalClient(_WaitingClient, EscapingClient):
+    """A client for this host's API that waits while the agent starts. Raises `Slow` if that takes too long."""
+
+    def _keeps_waiting(self, error: Unavailable, began_s: float, timeout_s: float) -> bool:
+        if error.code != "no_server" or isinstance(error, Denied) or not is_expected():
+            return False
+        if time.monotonic() > began_s + min(timeout_s, SLOW_TIMEOUT_S):
+            raise Slow(error.message, code=error.code, evidence=error.evidence, hint=error.hint) from None
+        return True
+
+
+class RemoteClient(_WaitingClient):
     """A client for other hosts that waits while their agents restart. All do when the cluster's settings change."""
 
-    def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """Yield the responses. Only a host that refuses the connection is known to be running."""
-        deadline_s = time.monotonic() + min(timeout_s, RESTART_TIMEOUT_S)
-        while True:
-            try:
-                yield from super().responses(method, path, body, timeout_s=timeout_s)
-                return
-            except Unavailable as error:
-                if os.strerror(errno.ECONNREFUSED) not in error.evidence or time.monotonic() > deadline_s:
-                    raise
-            time.sleep(POLL_S)
+    def _keeps_waiting(self, error: Unavailable, began_s: float, timeout_s: float) -> bool:
+        is_host_running = os.strerror(errno.ECONNREFUSED) in error.evidence
+        return is_host_running and time.monotonic() <= began_s + min(timeout_s, RESTART_TIMEOUT_S)
