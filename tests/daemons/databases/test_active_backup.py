@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -473,6 +474,49 @@ async def test_standby_becomes_a_successor_while_the_guard_of_an_earlier_build_r
         assert await first.order("monitor") == PROMOTED
     second.boot()
     await eventually(lambda: second.score() == 50, within_s=20)
+
+
+@pytest.mark.long
+async def test_guard_of_an_earlier_build_is_restarted_once_its_host_is_a_standby(hosts, tmp_path: Path) -> None:
+    first, second = hosts
+    installed = tmp_path / "installed-agent"
+    shutil.copy(AGENT, installed)
+    await first.start()
+    await eventually(lambda: first.score() == 100 and first.tier.guard.up.is_set(), within_s=10)
+    await first.stop_agent()
+    await daemon.kill(first.tier.guard.spec)
+    first.boot(guard=installed)
+    earlier = await eventually(lambda: daemon.find(first.tier.guard.spec), within_s=10)
+    assert await first.order("promote") == 0
+    await second.start()
+    await first.stop_agent()
+    installed.unlink()
+    shutil.copy(AGENT, installed)
+    first.boot(guard=installed)
+    await eventually(lambda: second.score() == 50, within_s=20)
+    assert daemon.find(first.tier.guard.spec) == earlier
+    assert await first.order("demote") == 0
+    assert await second.order("promote") == 0
+    await eventually(lambda: daemon.find(first.tier.guard.spec) not in (None, earlier), within_s=20)
+
+
+@pytest.mark.long
+async def test_active_host_keeps_its_lease_while_the_firewall_changes(hosts: list[Machine]) -> None:
+    first, _ = hosts
+    await first.start()
+    await eventually(lambda: first.score() == 100, within_s=10)
+    assert await first.order("promote") == 0
+    table = f"inet {first.lease_table}_busy"
+    script = f"yes 'add table {table}; delete table {table}' | timeout --foreground 120 nft --interactive"
+    changes = await asyncio.create_subprocess_shell(script, stdout=subprocess.DEVNULL, start_new_session=True)
+    try:
+        for _ in range(40):
+            assert await first.order("monitor") == PROMOTED
+        assert changes.returncode is None
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(changes.pid, signal.SIGKILL)
+        await changes.wait()
 
 
 async def declare(host: Machine, *, revision: int, name: str) -> None:

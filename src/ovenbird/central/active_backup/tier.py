@@ -306,6 +306,7 @@ class ActiveBackupTier:
         self.succession = Promotion(host.name, centrals, tuple(self.members.values()), layout, peers)
         self.lag = ReplicationLag(cluster, layout)
         self.guard = DaemonSupervisor(guard_spec(layout, agent))
+        self._ocf_agent = agent
 
     @property
     def northd_is_wanted(self) -> bool:
@@ -357,9 +358,26 @@ class ActiveBackupTier:
                 "promotion": self.succession.run,
                 "replication-lag": self.lag.run,
                 "databases-guard": self.guard.run,
+                "databases-guard-upgrade": self._restart_outdated_guard,
                 "listeners": self._serve_clients,
             }
         )
+
+    async def _restart_outdated_guard(self) -> None:
+        """Restart the guard of an earlier build once this host is a standby. On the active host, it holds the lease."""
+        await self.guard.up.wait()
+        while (running := self.guard.running) and daemon.has_deleted_file(running.pid, self._ocf_agent):
+            if await self._is_standby():
+                await self.guard.stop_daemon()
+                return
+            await asyncio.sleep(IDLE_POLL_S)
+
+    async def _is_standby(self) -> bool:
+        """Whether all servers replicate. A guard that has demoted this host has finished by then."""
+        with suppress(OvsdbError, OSError):
+            statuses = [await server.status() for server in self.members.values()]
+            return all(status.is_serving and not status.is_leader for status in statuses)
+        return False
 
     def _write_remotes(self) -> None:
         for database, server in self.members.items():
