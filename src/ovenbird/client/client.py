@@ -44,6 +44,10 @@ class _DeniedError(_NotSentError):
     """The user may not connect to a local socket."""
 
 
+class _RefusedError(_NotSentError):
+    """Nothing listens at the server's address."""
+
+
 class _NoResponseError(Exception):
     """The request was sent, but no response arrived."""
 
@@ -58,6 +62,10 @@ class Denied(Unavailable):
 
 class Slow(Unavailable):
     """A server is there, but needs more time."""
+
+
+class NotListening(Unavailable):
+    """A host is running, but its agent is not."""
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -122,13 +130,14 @@ class Client:
         """Yield the servers' responses, contacting each server only when needed. Raises the errors of `request`."""
         failures: list[str] = []
         last: Unavailable | None = None
-        is_denied = is_slow = False
+        is_denied = is_slow = is_refused = False
         for server in tuple(self.servers):
             try:
                 answer = self.request_one(server, method, path, body, timeout_s=timeout_s)
             except _NotSentError as error:
                 failures.append(f"{server}: {error}")
                 is_denied |= isinstance(error, _DeniedError)
+                is_refused |= isinstance(error, _RefusedError)
             except _NoResponseError as error:
                 if method != "GET":
                     raise _unknown_outcome(server, error) from None
@@ -147,7 +156,7 @@ class Client:
             if is_denied and last is None:
                 message, hint = "you do not have permission to use the API", "run the command with sudo"
                 raise Denied(message, code="no_server", evidence="; ".join(failures), hint=hint)
-            error_class = Slow if is_slow else Unavailable
+            error_class = Slow if is_slow else NotListening if is_refused else Unavailable
             raise _unavailable(error_class, failures, last, self.servers)
 
     def on_response(
@@ -170,6 +179,8 @@ class Client:
         try:
             try:
                 connection.connect()
+            except ConnectionRefusedError as error:
+                raise _RefusedError(error.strerror) from None
             except OSError as error:
                 is_denied = isinstance(error, PermissionError) and not isinstance(server, RemoteServer)
                 raise (_DeniedError if is_denied else _NotSentError)(error.strerror or str(error)) from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -10,7 +9,7 @@ from functools import cache
 from typing import Any, TypeVar
 
 from ovenbird.cli.shell.output import escape_response, say
-from ovenbird.client.client import Client, Denied, Server, Slow
+from ovenbird.client.client import Client, Denied, NotListening, Server, Slow
 from ovenbird.model.errors import Unavailable
 from ovenbird.process.waiting import attempts
 
@@ -101,5 +100,4 @@ class RemoteClient(_WaitingClient):
     """A client for other hosts that waits while their agents restart. All do when the cluster's settings change."""
 
     def _keeps_waiting(self, error: Unavailable, began_s: float, timeout_s: float) -> bool:
-        is_host_running = os.strerror(errno.ECONNREFUSED) in error.evidence
-        return is_host_running and time.monotonic() <= began_s + min(timeout_s, RESTART_TIMEOUT_S)
+        return isinstance(error, NotListening) and time.monotonic() <= began_s + min(timeout_s, RESTART_TIMEOUT_S)
