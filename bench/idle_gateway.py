@@ -30,10 +30,11 @@ from ovenbird_lab.lab.spec import from_yaml
 RUNS, IDLE_S = 5, 12.0
 
 
-def is_idle(lab: Lab, gateway: str) -> bool:
-    """Return whether the last takeover is so old that the gateway no longer reports it."""
+def is_idle(lab: Lab, gateway: str, routers: int) -> bool:
+    """Return whether the gateway has finished its last takeover, and no longer reports it."""
     (row,) = ovenbird_rows(lab.node("c1"), "Node", "facts", where=[["name", "==", gateway]])
-    return not any(json.loads(row["facts"]).get("outside", {}).values())
+    is_reported = any(json.loads(row["facts"]).get("outside", {}).values())
+    return not is_reported and (routers <= MAX_TIMED or has_confirmed_all(lab, gateway))
 
 
 def has_confirmed_all(lab: Lab, gateway: str) -> bool:
@@ -51,8 +52,7 @@ def idle_cpu_percent(lab: Lab, routers: int) -> list[float]:
     gather_routers(lab)
     declare(Client(lab.central_sockets()), routers)
     gateway = gather_routers(lab)
-    eventually_sync(lambda: is_idle(lab, gateway), within_s=READY_S, every_s=5)
-    eventually_sync(lambda: routers <= MAX_TIMED or has_confirmed_all(lab, gateway), within_s=READY_S, every_s=5)
+    eventually_sync(lambda: is_idle(lab, gateway, routers), within_s=2 * READY_S, every_s=5)
     pid, shares = lab.node(gateway).daemon("agent").pid, []
     for _ in range(RUNS):
         before_s, _, _ = process_counters(pid)

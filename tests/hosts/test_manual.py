@@ -17,7 +17,7 @@ from tests.hosts.active_backup import active_and_standby, change, create_cluster
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
-from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, Site
+from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, Site, tutorial_site
 from tests.hosts.pair import packages_of
 from tests.hosts.wires import Wires
 from tests.raft_file import framed, records_in
@@ -36,13 +36,9 @@ KEYS = "/etc/ovenbird/tls"
 @pytest.fixture(scope="module")
 def installed(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
     """Three bare machines after the steps of the tutorial."""
-    site = Site(packages(RELEASE), disks / "manual", wires)
-    try:
-        site.boot_new(*CENTRAL, root=root_of(RELEASE))
+    with tutorial_site(packages(RELEASE), root_of(RELEASE), disks, wires) as site:
         site.follow(INSTALL, "Steps")
         yield site
-    finally:
-        site.remove()
 
 
 @pytest.fixture
