@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.hosts.upgrade_ovn_support import older
-from tests.waiting import eventually
+from tests.waiting import eventually, stays_true
 
 from ovenbird.agent.status.facts import gather_facts
 from ovenbird.agent.status.repairs import RepairCollector
@@ -25,6 +25,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MEMBER
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import ReplicaStatus, Term, read_term
+from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.schemas import SCHEMAS, packaged_schema
@@ -477,7 +478,9 @@ async def test_standby_becomes_a_successor_while_the_guard_of_an_earlier_build_r
 
 
 @pytest.mark.long
-async def test_guard_of_an_earlier_build_is_restarted_once_its_host_is_a_standby(hosts, tmp_path: Path) -> None:
+async def test_guard_of_an_earlier_build_is_restarted_on_a_standby_unless_the_cluster_is_paused(
+    hosts, tmp_path: Path, monkeypatch
+) -> None:
     first, second = hosts
     installed = tmp_path / "installed-agent"
     shutil.copy(AGENT, installed)
@@ -495,8 +498,12 @@ async def test_guard_of_an_earlier_build_is_restarted_once_its_host_is_a_standby
     first.boot(guard=installed)
     await eventually(lambda: second.score() == 50, within_s=20)
     assert daemon.find(first.tier.guard.spec) == earlier
+    monkeypatch.setattr(repair_pause, "until_s", time.time() + 600)
     assert await first.order("demote") == 0
     assert await second.order("promote") == 0
+    await eventually(lambda: first.score() == 50, within_s=20)
+    await asyncio.to_thread(stays_true, lambda: daemon.find(first.tier.guard.spec) == earlier, for_s=3)
+    monkeypatch.setattr(repair_pause, "until_s", 0)
     await eventually(lambda: daemon.find(first.tier.guard.spec) not in (None, earlier), within_s=20)
 
 

@@ -115,7 +115,8 @@ class DaemonSupervisor:
             self._failures = 0 if lived_s > STABLE_S else self._failures + 1
             async with self._starting:
                 await self._let_monitor_restart(running)
-            while repair_pause.is_active and daemon.find(self.spec) is None:
+            # A restart that the agent has begun is completed, even if a pause has started since.
+            while repair_pause.is_active and not is_intended and daemon.find(self.spec) is None:
                 withheld[self.spec.name] = _PAUSED
                 await asyncio.sleep(PAUSED_POLL_S)
 
