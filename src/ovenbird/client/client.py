@@ -27,6 +27,8 @@ _REMOTE_UNREACHABLE_HINT = (
     "check that this machine can reach TCP port 6660 on the central hosts; if their addresses have changed, run "
     "`ovenbird access add` on one of them and log in with the new token"
 )
+_STARTING_CODES = frozenset({"unavailable", "store_unavailable"})
+"""The errors of an agent that is starting or stopping."""
 SUN_PATH_MAX = 107
 """Longest path that fits in sockaddr_un (108 bytes including the terminating zero; see unix(7))."""
 
@@ -156,7 +158,8 @@ class Client:
             if is_denied and last is None:
                 message, hint = "you do not have permission to use the API", "run the command with sudo"
                 raise Denied(message, code="no_server", evidence="; ".join(failures), hint=hint)
-            error_class = Slow if is_slow else NotListening if is_refused else Unavailable
+            is_restarting = is_refused and (last is None or last.code in _STARTING_CODES)
+            error_class = Slow if is_slow else NotListening if is_restarting else Unavailable
             raise _unavailable(error_class, failures, last, self.servers)
 
     def on_response(

@@ -19,7 +19,7 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.api.http.boundary import MAX_BODY_BYTES, http_status
 from ovenbird.api.server import listen, serve
-from ovenbird.client.client import Client
+from ovenbird.client.client import Client, NotListening
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Bug, Degraded, Down, OvenbirdError, Refused, Timeout, Unavailable, UserError
@@ -244,6 +244,20 @@ def test_change_is_not_sent_again_if_a_server_has_read_it(tier, tmp_path):
         with pytest.raises(Timeout):
             applied.result()
     assert "Network/blue" not in names(Client([tier.socket()]))
+
+
+@pytest.mark.parametrize(("code", "is_restart"), [("store_unavailable", True), ("nb_unavailable", False)])
+def test_stopped_agent_counts_as_a_restart_unless_another_has_a_lasting_error(tmp_path, code, is_restart):
+    with socket.socket(socket.AF_UNIX) as stopped, listen(tmp_path / "up.sock") as up, ThreadPoolExecutor() as pool:
+        stopped.bind(str(tmp_path / "stopped.sock"))
+        asked = pool.submit(Client([tmp_path / "stopped.sock", tmp_path / "up.sock"]).get, "/v1/status")
+        with up.accept()[0] as connection:
+            connection.recv(4096)
+            body = json.dumps({"error": Unavailable("no", code=code).to_json()})
+            connection.sendall(f"HTTP/1.0 503 No\r\n\r\n{body}".encode())
+        with pytest.raises(Unavailable) as raised:
+            asked.result()
+    assert (raised.value.code, isinstance(raised.value, NotListening)) == (code, is_restart)
 
 
 async def test_serving_leaves_signals_to_the_agent(running, tmp_path):
