@@ -73,7 +73,7 @@ class Connectivity:
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)
-        attachments = await self._settled_attachments()
+        attachments = await self._settled_attachments(named)
         guests = self._guests(set(named) - attachments.keys())
         places = _workload_hosts(guests | attachments, named)
         # A guest may ignore pings, so it is a target only by name, or if there is no other workload.
@@ -98,11 +98,12 @@ class Connectivity:
             "without_keys": [reason.message for reason in no_keys_reasons(self._keyless_pairs())],
         }
 
-    async def _settled_attachments(self) -> dict[str, Workload]:
+    async def _settled_attachments(self, named: Collection[str]) -> dict[str, Workload]:
         """Return the attachments. A check often follows a change or a restore, which the hosts are still applying."""
         async for _ in async_attempts(ATTACH_S, ATTACH_POLL_S):
             found = attachments_json(self._service)
-            if all(each["status"].get("state", State.PENDING) != State.PENDING for each in found):
+            awaited = (each for each in found if not named or each["port"] in named)
+            if all(each["status"].get("state", State.PENDING) != State.PENDING for each in awaited):
                 break
         return {each["port"]: each for each in found}
 
