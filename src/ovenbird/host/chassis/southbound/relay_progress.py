@@ -43,16 +43,25 @@ class RelayProgress:
 
     async def run(self, members: Client, relay: Client, are_members_usable: Callable[[], bool]) -> None:
         """Compare until cancelled. Without members, the relay can still finish loading what it has received."""
-        while True:
-            server = members.server if are_members_usable() else None
-            with suppress(OvsdbError):
-                if server is not None and server.cid is None:
-                    await self._compare_with_active_server(members, relay)
-                elif server is not None and (server.cid, server.index) != self._position:
-                    self._awaited, _ = await _ask_history(members, NO_TRANSACTION)
-                    self._position = server.cid, server.index
-            await self.check_relay(relay)
-            await asyncio.sleep(POLL_S)
+        checking: asyncio.Task[None] | None = None
+        async with asyncio.TaskGroup() as group:
+            while True:
+                if are_members_usable():
+                    with suppress(OvsdbError):
+                        await self._follow_members(members, relay)
+                # A stalled relay takes seconds to time out, during which the members must still be followed.
+                if checking is None or checking.done():
+                    checking = group.create_task(self.check_relay(relay))
+                await asyncio.sleep(POLL_S)
+
+    async def _follow_members(self, members: Client, relay: Client) -> None:
+        if (server := members.server) is None:
+            return
+        if server.cid is None:
+            await self._compare_with_active_server(members, relay)
+        elif (server.cid, server.index) != self._position:
+            self._awaited, _ = await _ask_history(members, NO_TRANSACTION)
+            self._position = server.cid, server.index
 
     async def check_relay(self, relay: Client) -> None:
         """Ask the relay for the last transaction of the Raft members. It keeps their transaction IDs."""

@@ -1,0 +1,55 @@
+"""A relay that has missed a change of its Raft member is known to be behind (ADR 0052)."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from tests.ovsdb.servers import OvsdbServer
+from tests.ports import free_port
+from tests.waiting import eventually, stays_true
+
+from ovenbird.host.chassis.southbound.relay_progress import POLL_S, RelayProgress
+from ovenbird.model.cluster import Database
+from ovenbird.ovsdb import Client, Transaction
+from ovenbird.process.daemons.schemas import SCHEMAS
+
+pytestmark = [pytest.mark.daemons, pytest.mark.long]
+SB = Database.SB.value
+
+
+async def add_address_set(client: Client, name: str) -> None:
+    txn = Transaction()
+    txn.insert("Address_Set", {"name": name})
+    await client.transact(txn)
+
+
+async def test_change_is_noticed_while_a_query_of_the_stalled_relay_is_pending(tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        raft = ("create-cluster", f"tcp:127.0.0.1:{free_port()}")
+        member = await stack.enter_async_context(OvsdbServer(schema=SCHEMAS[Database.SB], create=raft))
+        relay = OvsdbServer(schema=SCHEMAS[Database.SB], directory=tmp_path)
+        relay.file = Path(f"relay:{SB}:{member.remote}")
+        stack.push_async_callback(relay.kill)
+        await relay.start()
+        members = await stack.enter_async_context(Client(SB, [member.remote], leader_only=False))
+        relayed = await stack.enter_async_context(Client(SB, [relay.unix], leader_only=False))
+        await relayed.wait_connected(timeout_s=10)
+        await add_address_set(relayed, "replicated")
+        progress = RelayProgress(tmp_path / "behind")
+        stack.callback(asyncio.create_task(progress.run(members, relayed, lambda: True)).cancel)
+        await asyncio.to_thread(stays_true, lambda: progress.behind_s < 1, for_s=4 * POLL_S)
+
+        relay.pause()
+        await member.kill()  # the relay loses its connection, and the next election changes the log index
+        await member.start()
+        await eventually(lambda: progress.is_behind, within_s=10)
+        await add_address_set(members, "missed")
+        await asyncio.to_thread(stays_true, lambda: progress.is_behind, for_s=4 * POLL_S)
+        await member.kill()
+        relay.resume()
+        await relayed.wait_connected(timeout_s=10)
+        await progress.check_relay(relayed)
+        assert progress.is_behind
