@@ -16,7 +16,7 @@ from ovenbird_lab.drill.guarantees.ordinary import table as ordinary
 from ovenbird_lab.drill.guarantees.table import HOSTS, UPLINKS
 
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
-CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", *_PACEMAKER)
+CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", "curl", *_PACEMAKER)
 MACHINE_PACKAGES = ("debootstrap", "systemd-container")
 HOST_PACKAGES = (*MACHINE_PACKAGES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core", "curl")
 REFERENCE_OVN = "25.03"
