@@ -129,7 +129,8 @@ def test_outbound_traffic_reaches_the_active_gateway_over_the_external_network(r
     (redirected, *_) = seen.matching(f"{WEB2} > {OUTSIDE}", "echo request")
     assert chassis_mac("n2", "ext") in redirected
     assert "vlan" not in redirected
-    (translated, *_) = seen.matching(f"> {OUTSIDE}: ICMP echo request")[1:]
+    same_ping = redirected.partition(f"{WEB2} > ")[2]  # the gateway's IP probes are echo requests too
+    (translated, *_) = (line for line in seen.matching(same_ping) if WEB2 not in line)
     assert racks.api.get("/v1/objects/Router/rack")["assigned"]["mac"] in translated.partition(" > ")[0]
     (back, *_) = seen.matching(f"{OUTSIDE} > {WEB2}", "echo reply")
     assert "vlan 201," in back
