@@ -21,7 +21,7 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.faults import heal
+from ovenbird_lab.lab.faults import Fault, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import from_yaml, sized
@@ -230,3 +230,10 @@ def lab(shared_lab: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
     if not request.node.get_closest_marker("destructive"):
         heal(shared_lab)
         shared_lab.up()
+
+
+def or_skip(fault: Fault) -> Fault:
+    """Return a fault, or skip the test if this system lacks what it needs. A container has no loop device or cgroup."""
+    if obstacle := fault.available():
+        pytest.skip(obstacle)
+    return fault

@@ -19,7 +19,7 @@ import pytest
 from tests.gateway_monitor import monitor_traffic, shell
 from tests.hosts.write_monitor import monitor_writes
 from tests.lab.databases.pacemaker_support import active
-from tests.lab.labs import Topology
+from tests.lab.labs import Topology, or_skip
 from tests.waiting import eventually_sync
 
 from ovenbird.central.active_backup.promotion import LEASE_S, SCORE, STANDING
@@ -176,9 +176,7 @@ def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standb
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_change_is_refused_with_the_reason_while_the_active_hosts_disk_is_full(lab: Lab) -> None:
-    fault = DiskFull(lab=lab, node=eventually_sync(lambda: active(lab), within_s=60, every_s=1))
-    if obstacle := fault.available():
-        pytest.skip(obstacle)
+    fault = or_skip(DiskFull(lab=lab, node=eventually_sync(lambda: active(lab), within_s=60, every_s=1)))
     fault.inject()
     api = Client(lab.central_sockets()[:1])
     with pytest.raises(Unavailable) as caught:

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 from tests.lab.guest_events import shell
-from tests.lab.labs import CENTRALS_ONLY, await_healthy
+from tests.lab.labs import CENTRALS_ONLY, await_healthy, or_skip
 from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually_sync, stays_true
 
@@ -81,7 +81,7 @@ def test_daemon_that_waits_for_its_disk_is_not_killed_and_its_host_can_be_powere
     before, node = daemons(lab), lab.node("c1")
     shell(node, "mkdir /var/lib/logs; mount --bind /var/lib/logs /var/log/ovn")
     shell(node, "ovn-appctl -t /run/ovn/ovn-northd.ctl vlog/reopen")
-    northd, stall = node.daemon("northd"), DiskStall(lab=lab, node="c1")
+    northd, stall = node.daemon("northd"), or_skip(DiskStall(lab=lab, node="c1"))
     stall.inject()
     with socket.socket(socket.AF_UNIX) as control:
         control.connect(str(node.path("/run/ovn/ovn-northd.ctl")))

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import hold_pid_file, small
-from tests.lab.labs import BARE, unique_name
+from tests.lab.labs import BARE, or_skip, unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, UserError
@@ -365,7 +365,7 @@ def write(node: Node, path: str) -> None:
 def test_full_disk_rejects_writes_until_healed(lab: Lab) -> None:
     c1 = lab.nodes["c1"]
     write(c1, "/var/lib/ovn/before")
-    fault = inject(make_fault(lab, "disk-full", ["c1"]))
+    fault = inject(or_skip(make_fault(lab, "disk-full", ["c1"])))
     for directory in ("/var/lib/ovn", "/var/lib/ovenbird"):
         with pytest.raises(OvenbirdError) as raised:
             write(c1, f"{directory}/during")

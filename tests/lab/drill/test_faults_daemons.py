@@ -8,7 +8,7 @@ import time
 from datetime import datetime
 
 import pytest
-from tests.lab.labs import CENTRALS_ONLY
+from tests.lab.labs import CENTRALS_ONLY, or_skip
 from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.model.errors import Refused, UserError
@@ -84,7 +84,7 @@ def test_a_killed_agent_is_started_by_heal(healthy: Lab) -> None:
 
 def test_a_full_disk_stops_the_leader_from_writing(healthy: Lab) -> None:
     old = leader(healthy)
-    fault = inject(make_fault(healthy, "disk-full", [old]))
+    fault = inject(or_skip(make_fault(healthy, "disk-full", [old])))
     other = next(node for node in healthy.nodes if node != old)
     # The file's last block may still have space for a record or two.
     eventually_sync(lambda: write(healthy, other, "y" * 5000) and not serves(healthy, old), within_s=80)

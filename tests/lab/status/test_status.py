@@ -6,7 +6,7 @@ import re
 
 import pytest
 from tests.interfaces.command import Done, ovenbird
-from tests.lab.labs import GATEWAY_PAIR, await_healthy
+from tests.lab.labs import GATEWAY_PAIR, await_healthy, or_skip
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import DiskFull
@@ -91,9 +91,7 @@ def test_full_disk_is_named_as_the_cause_of_the_lost_quorum(lab):
         assert status["verdict"] == "down"
         return status["matters"][0]
 
-    fault = DiskFull(lab=lab, node="c1")
-    if obstacle := fault.available():
-        pytest.skip(obstacle)
+    fault = or_skip(DiskFull(lab=lab, node="c1"))
     fault.inject()
     found = eventually_sync(first_diagnosis, within_s=20, every_s=0.5)
     assert re.fullmatch(r"the agent on c1 is not running .* is full or not writable, so .* no quorum", found["title"])

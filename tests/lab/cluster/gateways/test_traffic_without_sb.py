@@ -30,7 +30,7 @@ from tests.lab.cluster.site import (
     ping,
 )
 from tests.lab.cluster.workloads.load_balancer_targets_support import holding
-from tests.lab.labs import Topology
+from tests.lab.labs import Topology, or_skip
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
@@ -443,9 +443,7 @@ def test_gateway_takes_over_when_full_disks_have_stopped_the_databases(breakable
     _move_conf_db_to_var_lib(site, standby)
     eventually_sync(lambda: _has_current_relay(site, standby), within_s=20)
     for name in (active, standby.name):
-        fault = DiskFull(lab=site.lab, node=name)
-        if obstacle := fault.available():
-            pytest.skip(obstacle)
+        fault = or_skip(DiskFull(lab=site.lab, node=name))
         fault.inject()
     # More than is left in the last block of conf.db.
     filler = ["ovs-vsctl", "--timeout=5", "--no-wait", "set", "Open_vSwitch", ".", f"external_ids:test={'x' * 8192}"]

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, Site
-from tests.lab.labs import Topology
+from tests.lab.labs import Topology, or_skip
 from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually_sync, stays_true
 
@@ -198,7 +198,7 @@ def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: Si
 def test_member_rejoins_after_its_disk_was_full(breakable: Site) -> None:
     """ovsdb-server never recovers from a failed write and corrupts its log, so the agent stops it first."""
     leader = breakable.status()["databases"]["nb"]["leader"]
-    fault = DiskFull(lab=breakable.lab, node=leader)
+    fault = or_skip(DiskFull(lab=breakable.lab, node=leader))
     frozen = Stop(lab=breakable.lab, node=leader, daemon="agent")
     frozen.inject()
     fault.inject()

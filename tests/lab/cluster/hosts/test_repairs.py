@@ -8,6 +8,7 @@ import pytest
 from tests.lab.cluster.gateways.evidence_support import expect
 from tests.lab.cluster.gateways.failover_support import PORTS, outages_ms, traffic
 from tests.lab.cluster.site import GATEWAYS, OUTSIDE, Site, ping
+from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.host.gateways.announcing.bridge_rules import BLOCKED, MUTED
@@ -67,8 +68,9 @@ def test_busy_gateway_keeps_its_routers_and_a_drain_waits_for_a_busy_sender(site
     active, standby = site.active("r1"), site.standby("r1")
     busy = [site.lab.node(host).daemon("ovn-controller") for host in (active, "n1")]
     ports = (f"-- lsp-add green x{n} -- lsp-set-addresses x{n} 0a:00:00:00:{n >> 8:x}:{n & 255:x}" for n in range(BULK))
+    quotas = [or_skip(CpuQuota(lab=site.lab, node=host, daemon="ovn-controller")) for host in (active, "n1")]
     with traffic(site) as load:
-        inject([CpuQuota(lab=site.lab, node=host, daemon="ovn-controller") for host in (active, "n1")])
+        inject(quotas)
         began_ns = time.time_ns()
         site.central().run(["ovn-nbctl", *" ".join(ports).split()], timeout_s=120).checked()
         expect(site, "host.unknown", active, "too busy")

@@ -3,6 +3,7 @@
 import pytest
 from tests.lab.cluster.site import OUTSIDE, ping
 from tests.lab.drift.changes import output
+from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.run.fault import make_fault
@@ -28,11 +29,12 @@ def test_pulled_cable_comes_before_the_silent_next_hop(breakable):
 
 
 def test_stalled_disk_is_named_and_no_restart_is_advised(breakable):
-    output(breakable, "c1", "fsfreeze -f /var/lib")
+    stall = or_skip(make_fault(breakable.lab, "disk-stall", ["c1"]))
+    stall.inject()
     try:
         issues = headline(breakable, "the database disk on c1", after="no response")
     finally:
-        output(breakable, "c1", "fsfreeze -u /var/lib")
+        stall.heal()
     assert "systemctl restart" not in str(issues)
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 import pytest
 from tests.lab.cluster.site import FULL, Site
 from tests.lab.guest_events import shell
+from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
@@ -37,9 +38,7 @@ class Case:
         return "-".join(map(str, (self.kind, self.host, *self.parameters.values())))
 
     def inject(self, site: Site) -> None:
-        fault = make_fault(site.lab, self.kind, [self.host], **self.parameters)
-        if obstacle := fault.available():
-            pytest.skip(obstacle)
+        fault = or_skip(make_fault(site.lab, self.kind, [self.host], **self.parameters))
         fault.inject()
 
 
