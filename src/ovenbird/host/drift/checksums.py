@@ -19,8 +19,9 @@ from ovenbird.host.switch.link import has_checksum_offload, interface_indexes
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.sections import HostFinding
+from ovenbird.ovsdb import Replica
 from ovenbird.plan.chassis.guests import IFACE_ID
-from ovenbird.plan.chassis.switch import Datapath, SwitchView
+from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.process.command import run
 
 POLL_S = 5.0
@@ -52,14 +53,11 @@ class ChecksumWatch:
         while True:
             replica = self._chassis.replica
             if self._chassis.datapath is Datapath.NETDEV and replica is not None and replica.synced:
-                await self._update(view_of(replica))
+                await self._update(_guest_ports(replica))
             await asyncio.sleep(POLL_S)
 
-    async def _update(self, view: SwitchView) -> None:
-        ports = view.bridges[INTEGRATION_BRIDGE].ports if INTEGRATION_BRIDGE in view.bridges else {}
-        indexes = interface_indexes(
-            name for name, one in ports.items() if IFACE_ID in one.interface_ids and not one.mark
-        )
+    async def _update(self, ports: Mapping[str, str]) -> None:
+        indexes = interface_indexes(ports)
         now_s = time.monotonic()
         self._guests = {index: self._guests.get(index, _Guest(now_s, now_s + POLL_S)) for index in indexes.values()}
         due = {name: index for name, index in indexes.items() if self._guests[index].due_s <= now_s}
@@ -69,13 +67,23 @@ class ChecksumWatch:
             self._guests[index] = _Guest(since_s, now_s + min(now_s - since_s, MAX_INTERVAL_S), name in offloading)
         self.findings = tuple(
             HostFinding(
-                message=f"TCP and UDP may fail for the guest of port {ports[name].interface_ids[IFACE_ID]}, because "
+                message=f"TCP and UDP may fail for the guest of port {ports[name]}, because "
                 "the userspace datapath does not support its checksum offload; see "
                 "`ovenbird docs workloads#checksum-offload`"
             )
             for name, index in indexes.items()
             if self._guests[index].offloads
         )
+
+
+def _guest_ports(replica: Replica) -> dict[str, str]:
+    """Return the guests' logical ports by interface. Open vSwitch offloads on its internal ports only if it can."""
+    bridge, interfaces = view_of(replica).bridges.get(INTEGRATION_BRIDGE), replica.table("Interface")
+    return {
+        name: one.interface_ids[IFACE_ID]
+        for name, one in (bridge.ports if bridge else {}).items()
+        if IFACE_ID in one.interface_ids and not one.mark and interfaces[one.interface_uuid]["type"] != "internal"
+    }
 
 
 async def _offloading(interfaces: Collection[str]) -> set[str]:
