@@ -30,6 +30,9 @@ from ovenbird_lab.lab.partition import socket_of
 from ovenbird_lab.lab.process import Process
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]
+needs_loop_devices = pytest.mark.skipif(
+    not Path("/dev/loop-control").exists(), reason="a container has no loop devices"
+)
 
 _ports = itertools.count(30000)
 _SO_RCVBUFFORCE = 33
@@ -274,6 +277,7 @@ def test_invalid_faults_are_rejected(lab: Lab) -> None:
         make_fault(lab, "loss", ["g1"], percent=200).inject()
 
 
+@needs_loop_devices
 def test_down_stops_the_keeper_and_detaches_the_volumes(root: Path) -> None:
     made = Lab.create(small(unique_name()), agents=False, root=root)
     inject(make_fault(made, "power-off", ["g1"], limit_s=60))
@@ -376,6 +380,7 @@ def test_full_disk_rejects_writes_until_healed(lab: Lab) -> None:
     write(c1, "/var/lib/ovn/after")
 
 
+@needs_loop_devices
 def test_a_central_node_keeps_its_volume_over_power_cycles(lab: Lab) -> None:
     c1 = lab.nodes["c1"]
     for cycle in range(4):
@@ -386,6 +391,7 @@ def test_a_central_node_keeps_its_volume_over_power_cycles(lab: Lab) -> None:
     assert c1.run(["cat", "/var/lib/ovn/kept"]).stdout == "0\n1\n2\n3\n"
 
 
+@needs_loop_devices
 def test_a_volume_that_is_still_in_use_is_not_mounted_twice(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(boot, "_BOOT_TIMEOUT_S", 0.5)
     c1 = lab.nodes["c1"]
