@@ -292,6 +292,13 @@ class Site:
         with Capture(self.lab.node(node), interface, expression) as running:
             yield running
 
+    @contextlib.contextmanager
+    def undrained_afterwards(self, gateway: str) -> Iterator[None]:
+        try:
+            yield
+        finally:
+            self.cli("gateway", "undrain", gateway)
+
     def is_on_preferred(self, *routers: str) -> bool:
         """Return whether the named routers, or all, are active on their preferred gateway with the top priority."""
         shown = self.api.get("/v1/gateways")["routers"]

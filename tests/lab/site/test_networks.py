@@ -11,7 +11,7 @@ from tests.lab.guest_events import shell
 from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.lab.site.layout import LAB_FILE, await_headline, host_with, outage_below
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, stays_true
 
 from ovenbird_lab.lab.faults import LinkDown, PowerOff
 from ovenbird_lab.lab.topology import BOND_MEMBERS
@@ -50,11 +50,16 @@ def test_each_kind_of_traffic_uses_its_own_network(whole: Site) -> None:
 
 def test_gateway_without_the_management_network_keeps_its_routers(breakable: Site) -> None:
     site, active = breakable, breakable.active("r1")
-    with outage_below(site, site.outage_limit_ms()):
+
+    def delays_moves() -> bool:
+        return any(f"{active} cannot follow" in one for one in site.status()["warnings"])
+
+    with outage_below(site, site.outage_limit_ms()), site.undrained_afterwards(active):
         unplug(site, "eth0", active)
         await_headline(site, "management network", active)
-        eventually_sync(lambda: any(active in one and "wait" in one for one in site.status()["warnings"]), within_s=30)
-    assert site.active("r1") == active
+        site.cli("gateway", "drain", active)  # until a change goes unconfirmed, its agent may merely have stopped
+        eventually_sync(delays_moves, within_s=30)
+        stays_true(lambda: site.active("r1") == active, for_s=5)
 
 
 def test_loss_of_the_management_switch_moves_nothing_and_suggests_no_recovery(breakable: Site) -> None:

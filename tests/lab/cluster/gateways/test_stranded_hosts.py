@@ -1,6 +1,5 @@
 """Moves and returns of gateways while some host is cut off from the central hosts, slow, or has just started."""
 
-import contextlib
 import time
 
 import pytest
@@ -43,18 +42,10 @@ def without_central_host(site):
     eventually_sync(lambda: all(uses_copy(site, gateway) for gateway in GATEWAYS), within_s=30)
 
 
-@contextlib.contextmanager
-def undrained_afterwards(site, gateway):
-    try:
-        yield
-    finally:
-        site.cli("gateway", "undrain", gateway)
-
-
 def test_drain_waits_for_a_host_that_has_lost_the_central_hosts(breakable):
     site, old = breakable, breakable.active("r1")
     fault = cut_off_n1(site)
-    with undrained_afterwards(site, old):
+    with site.undrained_afterwards(old):
         drained = site.cli("gateway", "drain", old)  # nothing is known about n1 yet
         assert f"{old} is NOT safe to switch off" in drained.out + drained.err
         stays_true(lambda: has_traffic(site) and site.active("r1") == old, for_s=15)
@@ -69,7 +60,7 @@ def test_drain_does_not_wait_for_a_host_whose_agent_alone_is_down(breakable):
     site, old = breakable, breakable.active("r1")
     Kill(lab=site.lab, node="n1", daemon="agent").inject()
     eventually_sync(lambda: any(one["subject"] == "n1" for one in site.status()["reasons"]), within_s=30, every_s=1)
-    with undrained_afterwards(site, old):
+    with site.undrained_afterwards(old):
         done = site.cli("gateway", "drain", old, "--wait", "--timeout", "20")
         assert (done.status, site.active("r1") != old, has_traffic(site)) == (0, True, True), done.err
 
