@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any, TypeVar
@@ -66,7 +67,7 @@ def is_expected() -> bool:
     return False
 
 
-class _WaitingClient(Client):
+class _WaitingClient(Client, ABC):
     """A client that tries again while an agent starts."""
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
@@ -81,8 +82,9 @@ class _WaitingClient(Client):
                     raise
             time.sleep(POLL_S)
 
+    @abstractmethod
     def _keeps_waiting(self, error: Unavailable, began_s: float, timeout_s: float) -> bool:
-        raise NotImplementedError
+        """Return whether to send the request again after this error."""
 
 
 class LocalClient(_WaitingClient, EscapingClient):
