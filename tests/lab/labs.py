@@ -21,11 +21,12 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Timers
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.faults import Fault, heal
+from ovenbird_lab.lab.faults import CpuQuota, DiskFull, DiskStall, Fault, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import from_yaml, sized
 from ovenbird_lab.lab.state import ROOT
+from ovenbird_lab.lab.throttling import cpu_tree
 from ovenbird_lab.lab.topology import LabSpec
 
 IN_GUEST = bool(os.environ.get("OVENBIRD_GUEST"))
@@ -233,7 +234,14 @@ def lab(shared_lab: Lab, request: pytest.FixtureRequest) -> Iterator[Lab]:
 
 
 def or_skip(fault: Fault) -> Fault:
-    """Return a fault, or skip the test if this system lacks what it needs. A container has no loop device or cgroup."""
-    if obstacle := fault.available():
-        pytest.skip(obstacle)
+    """Return a fault, or skip the test if this system lacks what it needs. Any other obstacle fails the injection."""
+    if isinstance(fault, DiskFull | DiskStall):
+        skip_without_loop_devices()
+    if isinstance(fault, CpuQuota) and cpu_tree() is None:
+        pytest.skip("CPU quotas need a writable cgroup, which a container lacks")
     return fault
+
+
+def skip_without_loop_devices() -> None:
+    if not Path("/dev/loop-control").exists():
+        pytest.skip("the volumes of central nodes need loop devices, which a container lacks")

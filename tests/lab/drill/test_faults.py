@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import hold_pid_file, small
-from tests.lab.labs import BARE, or_skip, unique_name
+from tests.lab.labs import BARE, or_skip, skip_without_loop_devices, unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, UserError
@@ -30,9 +30,6 @@ from ovenbird_lab.lab.partition import socket_of
 from ovenbird_lab.lab.process import Process
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(BARE)]
-needs_loop_devices = pytest.mark.skipif(
-    not Path("/dev/loop-control").exists(), reason="a container has no loop devices"
-)
 
 _ports = itertools.count(30000)
 _SO_RCVBUFFORCE = 33
@@ -277,8 +274,8 @@ def test_invalid_faults_are_rejected(lab: Lab) -> None:
         make_fault(lab, "loss", ["g1"], percent=200).inject()
 
 
-@needs_loop_devices
 def test_down_stops_the_keeper_and_detaches_the_volumes(root: Path) -> None:
+    skip_without_loop_devices()
     made = Lab.create(small(unique_name()), agents=False, root=root)
     inject(make_fault(made, "power-off", ["g1"], limit_s=60))
     keeper = keeper_of(made)
@@ -380,8 +377,8 @@ def test_full_disk_rejects_writes_until_healed(lab: Lab) -> None:
     write(c1, "/var/lib/ovn/after")
 
 
-@needs_loop_devices
 def test_a_central_node_keeps_its_volume_over_power_cycles(lab: Lab) -> None:
+    skip_without_loop_devices()
     c1 = lab.nodes["c1"]
     for cycle in range(4):
         c1.run(["sh", "-c", f"echo {cycle} >> /var/lib/ovn/kept"]).checked()
@@ -391,8 +388,8 @@ def test_a_central_node_keeps_its_volume_over_power_cycles(lab: Lab) -> None:
     assert c1.run(["cat", "/var/lib/ovn/kept"]).stdout == "0\n1\n2\n3\n"
 
 
-@needs_loop_devices
 def test_a_volume_that_is_still_in_use_is_not_mounted_twice(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    skip_without_loop_devices()
     monkeypatch.setattr(boot, "_BOOT_TIMEOUT_S", 0.5)
     c1 = lab.nodes["c1"]
     held = os.open(c1.path("/var/lib/ovn"), os.O_RDONLY)  # like any host process with an open file in the node

@@ -5,13 +5,13 @@ import time
 import pytest
 from tests.lab.cluster.gateways.failover_support import outages_ms, passed, traffic
 from tests.lab.cluster.site import GATEWAYS, OUTSIDE, ping, quiet
+from tests.lab.labs import or_skip
 from tests.waiting import complete_lines, eventually_sync, stays_true
 
 from ovenbird.controller.events import GATEWAY_HANDED_OVER
 from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 from ovenbird_lab.lab.faults import CpuQuota, Kill, NextHopCut, Partition, PowerOff
 from ovenbird_lab.lab.node import start_agent
-from ovenbird_lab.lab.throttling import cpu_tree
 
 pytestmark = pytest.mark.lab
 
@@ -126,7 +126,6 @@ def many_routers(whole):
     whole.delete(*(("Router", name) for name in names))
 
 
-@pytest.mark.skipif(cpu_tree() is None, reason="CPU quotas need a writable cgroup, which a container lacks")
 @pytest.mark.usefixtures("many_routers")
 @pytest.mark.parametrize("slow", ["sender", "new gateway", "old gateway"])
 def test_planned_move_takes_longer_and_loses_nothing_if_a_host_is_slow(breakable, slow):
@@ -134,7 +133,7 @@ def test_planned_move_takes_longer_and_loses_nothing_if_a_host_is_slow(breakable
     log = site.lab.node("c1").logs()["agent"]
     logged = len(complete_lines(log))
     node = {"sender": "n1", "new gateway": new, "old gateway": old}[slow]
-    quota = CpuQuota(lab=site.lab, node=node, daemon="ovn-controller", percent=1)
+    quota = or_skip(CpuQuota(lab=site.lab, node=node, daemon="ovn-controller", percent=1))
 
     def handovers():
         return [line for line in complete_lines(log)[logged:] if GATEWAY_HANDED_OVER in line]
