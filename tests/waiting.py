@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -62,6 +64,21 @@ def stays_true(check: Callable[[], object], *, for_s: float, every_s: float = 0.
     """Fail as soon as `check` is falsy within this time."""
     for _ in attempts(for_s, every_s):
         assert check(), "the condition no longer holds"
+
+
+def is_listening(path: Path) -> bool:
+    """Return whether a Unix socket accepts connections. Its file exists before that, and may remain after it."""
+    try:
+        # The path may be too long for a socket address.
+        descriptor = os.open(path, os.O_PATH)
+    except FileNotFoundError:
+        return False
+    try:
+        with socket.socket(socket.AF_UNIX) as client:
+            client.setblocking(False)
+            return client.connect_ex(f"/proc/self/fd/{descriptor}") == 0
+    finally:
+        os.close(descriptor)
 
 
 def complete_lines(file: Path) -> list[str]:

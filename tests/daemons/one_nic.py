@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.host.host_network.host_addresses import HostAddresses
 from ovenbird.model.cluster import Cluster, Host, Role
@@ -134,7 +134,7 @@ def one_nic(root: Path) -> Iterator[OneNic]:
         far = stack.enter_context(_process("unshare", "--net", "sleep", "600", rundir=run))
         server = ("ovsdb-server", "-vconsole:off", f"{run}/conf.db", f"--remote=p{layout.ovs_socket}")
         stack.enter_context(_process(*server, rundir=run))
-        eventually_sync((run / "db.sock").exists, within_s=20, every_s=0.01)
+        eventually_sync(lambda: is_listening(run / "db.sock"), within_s=20, every_s=0.01)
         eventually_sync(lambda: Path(f"/proc/{far}/comm").read_text() == "sleep\n", within_s=20, every_s=0.01)
         host = OneNic(layout, far)
         host.vsctl("--retry --no-wait init")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import subprocess
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 
-from tests.waiting import eventually
+from tests.waiting import eventually, is_listening
 
 from ovenbird.controller.reconcile.steps import add_steps
 from ovenbird.ovsdb import Client, Replica, Transaction
@@ -31,8 +32,8 @@ class OvnCentral:
         try:
             for database in ("nb", "sb"):
                 self._serve(database)
-                # ovn-nbctl fails immediately if the socket does not exist yet.
-                await eventually((self._directory / f"{database}.sock").exists, within_s=DEADLINE_S)
+                # ovn-nbctl fails immediately if the server does not listen yet.
+                await eventually(partial(is_listening, self._directory / f"{database}.sock"), within_s=DEADLINE_S)
             self._start(
                 "ovn-northd",
                 f"--ovnnb-db=unix:{self._directory}/nb.sock",

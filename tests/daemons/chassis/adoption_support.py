@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.host.adoption import existing_ovn
 from ovenbird.host.switch import daemons
@@ -89,5 +89,5 @@ def switch(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Switch]:
         for argv in (database.argv, dummy):
             process = stack.enter_context(subprocess.Popen((*argv, "-voff"), env={**os.environ, **database.env}))
             stack.callback(process.kill)
-            eventually_sync((layout.ovs_run / "db.sock").exists, within_s=10)
+            eventually_sync(lambda: is_listening(layout.ovs_run / "db.sock"), within_s=10)
         yield Switch(layout)

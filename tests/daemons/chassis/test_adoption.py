@@ -25,7 +25,7 @@ from tests.daemons.chassis.adoption_support import (
     output_of,
     switch,  # noqa: F401
 )
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.cli.hosts.adoption import Adopter, finish_adoption
 from ovenbird.host.adoption import take_over
@@ -219,5 +219,5 @@ def test_adoption_that_an_earlier_version_began_is_finished_without_losing_its_a
 
 def test_managers_are_served(switch):
     switch.configure([("set-manager", "punix:manager.sock")])
-    eventually_sync((switch.layout.ovs_run / "manager.sock").exists, within_s=10)
+    eventually_sync(lambda: is_listening(switch.layout.ovs_run / "manager.sock"), within_s=10)
     assert DATABASE in output_of("ovsdb-client", "list-dbs", f"unix:{switch.layout.ovs_run / 'manager.sock'}")

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.host.bgp.bird import CONFIGURE, PROTOCOLS, send_command
 from ovenbird.model.errors import Refused, Unavailable
@@ -29,7 +29,7 @@ def bird(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
     command = ["unshare", "--net", "bird", "-f", "-c", str(tmp_path / "bird.conf"), "-s", str(socket)]
     process = subprocess.Popen([*command, "-P", str(tmp_path / "bird.pid")], stderr=subprocess.DEVNULL)
     try:
-        eventually_sync(lambda: answers(socket), within_s=10)  # the file exists before BIRD listens on it
+        eventually_sync(lambda: is_listening(socket), within_s=10)
         yield process
     finally:
         process.send_signal(signal.SIGCONT)
@@ -39,13 +39,6 @@ def bird(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 def asked(path: Path, words: str, timeout_s: float = 10.0) -> tuple[tuple[str, str], ...]:
     return asyncio.run(send_command(path, words, timeout_s=timeout_s))
-
-
-def answers(path: Path) -> bool:
-    try:
-        return bool(asked(path, PROTOCOLS))
-    except Unavailable:
-        return False
 
 
 def test_protocols_are_listed_with_details(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:

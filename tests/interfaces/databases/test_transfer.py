@@ -15,7 +15,7 @@ from tests.daemons.ovn_central import SCHEMAS, OvnCentral
 from tests.interfaces.central import Central, describe
 from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.interfaces.databases.transfer_support import BY_HAND, DEADLINE_S, DECLARED, append, audit, child, ctl, rows
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.central.backups.backups import Backups
 from ovenbird.client.client import Client
@@ -167,7 +167,7 @@ def test_raft_member_file_is_read_completely_or_refused(tier: Central, tmp_path:
     create = ["ovsdb-tool", "create-cluster", file, SCHEMAS / "ovn-nb.ovsschema", f"unix:{tmp_path}/raft"]
     subprocess.run(create, check=True, timeout=20)
     with child("ovsdb-server", f"--remote=p{remote}", f"--unixctl={tmp_path}/ctl", file):
-        eventually_sync((tmp_path / "nb.sock").exists, within_s=DEADLINE_S)
+        eventually_sync(lambda: is_listening(tmp_path / "nb.sock"), within_s=DEADLINE_S)
         nbctl = ["ovn-nbctl", f"--db={remote}", "--timeout=20"]
         subprocess.run([*nbctl, "ls-add", "first"], check=True, timeout=25)
         assert "first" in transfer(tier, "import", file, "--dry-run").out
