@@ -130,6 +130,11 @@ def placeholder_remote(layout: Layout) -> str:
     return f"unix:{layout.api_socket.with_name('nobody.sock')}"
 
 
+def _is_replica(status: RaftStatus) -> bool:
+    """Return whether a server is in sync with the active database of another host."""
+    return status.is_serving and not status.is_leader
+
+
 def standby_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
     """Return the server of one database. It starts as a read-only standby without a replication source."""
     argv = (
@@ -240,7 +245,7 @@ class Server:
         if status.is_leader and self.followed and not self._layout.databases_active.exists():
             with suppress(OvenbirdError):  # the source does not respond while this host is being promoted
                 await self._adopt_schema()
-        return status.is_serving and not status.is_leader
+        return _is_replica(status)
 
     async def follow(self, number: int, host: str) -> None:
         """Start replicating from `host`, the active host of term `number`. Raises `OvsdbError` or `OSError`."""
@@ -376,8 +381,7 @@ class ActiveBackupTier:
     async def _is_standby(self) -> bool:
         """Whether all servers replicate. A guard that has demoted this host has finished by then."""
         with suppress(OvsdbError, OSError):
-            statuses = [await server.status() for server in self.members.values()]
-            return all(status.is_serving and not status.is_leader for status in statuses)
+            return all([_is_replica(await server.status()) for server in self.members.values()])
         return False
 
     def _write_remotes(self) -> None:
