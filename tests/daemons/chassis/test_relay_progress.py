@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import uuid
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from ovenbird.host.chassis.southbound.relay_progress import POLL_S, RelayProgres
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.process.daemons.schemas import SCHEMAS
+from ovenbird.process.waiting import async_attempts
 
 pytestmark = [pytest.mark.daemons, pytest.mark.long]
 SB = Database.SB.value
@@ -26,14 +28,42 @@ async def add_address_set(client: Client, name: str) -> None:
     await client.transact(txn)
 
 
+class SlowClient(Client):
+    """Gets every reply late, as from the relay of a loaded gateway."""
+
+    async def call(self, method, params, *, timeout_s):
+        await asyncio.sleep(POLL_S)
+        return await super().call(method, params, timeout_s=timeout_s)
+
+
+async def start_member_and_relay(stack: AsyncExitStack, directory: Path) -> tuple[OvsdbServer, OvsdbServer]:
+    raft = ("create-cluster", f"tcp:127.0.0.1:{free_port()}")
+    member = await stack.enter_async_context(OvsdbServer(schema=SCHEMAS[Database.SB], create=raft))
+    relay = OvsdbServer(schema=SCHEMAS[Database.SB], directory=directory)
+    relay.file = Path(f"relay:{SB}:{member.remote}")
+    stack.push_async_callback(relay.kill)
+    await relay.start()
+    return member, relay
+
+
+async def test_slow_relay_of_a_busy_database_is_behind_only_by_its_delay(tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        member, relay = await start_member_and_relay(stack, tmp_path)
+        members = await stack.enter_async_context(Client(SB, [member.remote], leader_only=False))
+        relayed = await stack.enter_async_context(SlowClient(SB, [relay.unix], leader_only=False))
+        for client in (members, relayed):
+            await client.wait_connected(timeout_s=10)
+        progress = RelayProgress(tmp_path / "behind")
+        stack.callback(asyncio.create_task(progress.run(members, relayed, lambda: True)).cancel)
+        async for _ in async_attempts(8, POLL_S / 5):
+            await add_address_set(members, uuid.uuid4().hex)
+            assert progress.behind_s < 5
+        await eventually(lambda: not progress.is_behind, within_s=10)
+
+
 async def test_change_is_noticed_while_a_query_of_the_stalled_relay_is_pending(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
-        raft = ("create-cluster", f"tcp:127.0.0.1:{free_port()}")
-        member = await stack.enter_async_context(OvsdbServer(schema=SCHEMAS[Database.SB], create=raft))
-        relay = OvsdbServer(schema=SCHEMAS[Database.SB], directory=tmp_path)
-        relay.file = Path(f"relay:{SB}:{member.remote}")
-        stack.push_async_callback(relay.kill)
-        await relay.start()
+        member, relay = await start_member_and_relay(stack, tmp_path)
         members = await stack.enter_async_context(Client(SB, [member.remote], leader_only=False))
         relayed = await stack.enter_async_context(Client(SB, [relay.unix], leader_only=False))
         await relayed.wait_connected(timeout_s=10)

@@ -38,7 +38,7 @@ class RelayProgress:
 
     @property
     def behind_s(self) -> float:
-        """How long it has been behind."""
+        """The age of the oldest change that it may lack."""
         return 0.0 if self._behind_since_s is None else time.monotonic() - self._behind_since_s
 
     async def run(self, members: Client, relay: Client, are_members_usable: Callable[[], bool]) -> None:
@@ -68,6 +68,7 @@ class RelayProgress:
         if (awaited := self._awaited) is None:
             return
         self._note(is_behind=True)
+        asked_s = time.monotonic()
         try:
             _, is_found = await _ask_history(relay, awaited)
         except OvsdbError:
@@ -75,6 +76,8 @@ class RelayProgress:
         if is_found and awaited == self._awaited:
             self._awaited = None
             self._note(is_behind=False)
+        elif is_found and self.is_behind:  # it lacks at most what has changed during this query
+            self._behind_since_s = asked_s
 
     async def _compare_with_active_server(self, server: Client, relay: Client) -> None:
         """Active-backup databases have no transaction IDs, but only one server.
