@@ -73,7 +73,8 @@ class Connectivity:
         named = body.ports
         protocol = Protocol("tcp", body.tcp) if body.tcp else Protocol("udp", body.udp) if body.udp else Protocol()
         await self._service.store.ready(READY_S)
-        attachments = await self._settled_attachments(named)
+        # Any port can be behind the destination, for example as the target of a load balancer.
+        attachments = await self._settled_attachments(() if body.to else named)
         guests = self._guests(set(named) - attachments.keys())
         places = _workload_hosts(guests | attachments, named)
         # A guest may ignore pings, so it is a target only by name, or if there is no other workload.

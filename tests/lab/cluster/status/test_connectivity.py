@@ -44,11 +44,16 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
     eventually_sync(lambda: not any("echoes" in site.facts(host) for host in set(HOME.values())), within_s=10)
 
 
-def test_workload_that_its_host_is_still_attaching_is_tested(site: Site) -> None:
+@pytest.mark.parametrize(
+    ("probe", "state"),
+    [({"ports": ["newest"]}, "answered"), ({"ports": ["vm1"], "to": "newest", "udp": 5353}, "closed")],
+    ids=["source", "destination"],
+)
+def test_workload_that_its_host_is_still_attaching_is_tested(site: Site, probe: dict[str, Any], state: str) -> None:
     site.apply("kind: Port\nname: newest\nspec: {network: blue}\n")
     try:
         attach(site.api, "newest", "n1")
-        assert {ping["state"] for ping in check(site, "newest").values()} == {"answered"}
+        assert {ping["state"] for ping in site.api.post("/v1/connectivity", probe, timeout_s=120)["pings"]} == {state}
     finally:
         site.cli("port", "detach", "newest")
         site.delete(("Port", "newest"))
