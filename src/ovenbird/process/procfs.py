@@ -52,11 +52,7 @@ def describe(pid: int) -> str:
 
 def tcp_peers(pid: int) -> dict[str, int]:
     """Return the peers of a process's IPv4 connections as `ADDRESS:PORT`, each with the bytes that it has not read."""
-    sockets = set()
-    with suppress(OSError):
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with suppress(OSError):  # it was closed meanwhile
-                sockets.add(str(descriptor.readlink()))
+    sockets = _open_files(pid)
     peers = {}
     for line in _read(f"/proc/{pid}/net/tcp").splitlines()[1:]:
         _, _, peer, state, queues, _, _, _, _, inode, *_ = line.split()
@@ -64,6 +60,20 @@ def tcp_peers(pid: int) -> dict[str, int]:
             address, port = (int(part, 16) for part in peer.split(":"))
             peers[f"{IPv4Address(address.to_bytes(4, sys.byteorder))}:{port}"] = int(queues.partition(":")[2], 16)
     return peers
+
+
+def has_deleted_file(pid: int, path: Path) -> bool:
+    """Return whether a process has a file open that has been replaced on disk since, such as a shell's script."""
+    return f"{path.resolve()} (deleted)" in _open_files(pid)
+
+
+def _open_files(pid: int) -> set[str]:
+    targets = set()
+    with suppress(OSError):
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(OSError):  # it was closed meanwhile
+                targets.add(str(descriptor.readlink()))
+    return targets
 
 
 def _threads(pid: int) -> list[int]:

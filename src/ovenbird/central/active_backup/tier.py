@@ -34,6 +34,7 @@ from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import Term, read_term
 from ovenbird.plan.repairs import policy
+from ovenbird.process import procfs
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
 from ovenbird.process.command import run
@@ -372,7 +373,10 @@ class ActiveBackupTier:
     async def _restart_outdated_guard(self) -> None:
         """Restart the guard of an earlier build once this host is a standby. On the active host, it holds the lease."""
         await self.guard.up.wait()
-        while (running := self.guard.running) and daemon.has_deleted_file(running.pid, self._ocf_agent):
+        running = self.guard.running
+        if running is None or not procfs.has_deleted_file(running.pid, self._ocf_agent):
+            return
+        while self.guard.running == running:
             if await self._is_standby() and not repair_pause.is_active:
                 await self.guard.stop_daemon()
                 return

@@ -136,13 +136,6 @@ def is_outdated(pid: int) -> bool:
         return False
 
 
-def has_deleted_file(pid: int, path: Path) -> bool:
-    """Whether a process has a file open that has been replaced on disk since, such as a shell's script."""
-    with suppress(OSError):
-        return any(str(fd.readlink()) == f"{path.resolve()} (deleted)" for fd in Path(f"/proc/{pid}/fd").iterdir())
-    return False
-
-
 def process_of(pid: int) -> Running | None:
     """Return the process of a pid, or None when it is gone or a zombie (proc(5), /proc/pid/stat fields 3, 4 and 22)."""
     try:
