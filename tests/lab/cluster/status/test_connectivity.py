@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, HOME, OUTSIDE, OUTSIDE_VLAN, Site
 from tests.lab.listening import serving, udp_sink
-from tests.waiting import eventually_sync
+from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.model.errors import Degraded, UserError
 from ovenbird_lab.drill.load.testbed import attach
+from ovenbird_lab.lab.faults import Stop
 
 pytestmark = pytest.mark.lab
 
@@ -51,10 +53,17 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
 )
 def test_workload_that_its_host_is_still_attaching_is_tested(site: Site, probe: dict[str, Any], state: str) -> None:
     site.apply("kind: Port\nname: newest\nspec: {network: blue}\n")
+    delay = Stop(lab=site.lab, node="n2", daemon="agent")
     try:
-        attach(site.api, "newest", "n1")
-        assert {ping["state"] for ping in site.api.post("/v1/connectivity", probe, timeout_s=120)["pings"]} == {state}
+        with ThreadPoolExecutor() as pool:
+            delay.inject()
+            attach(site.api, "newest", "n2")
+            checking = pool.submit(site.api.post, "/v1/connectivity", probe, timeout_s=120)
+            stays_true(lambda: not checking.done(), for_s=1, every_s=0.1)
+            delay.heal()
+        assert {ping["state"] for ping in checking.result()["pings"]} == {state}
     finally:
+        delay.heal()
         site.cli("port", "detach", "newest")
         site.delete(("Port", "newest"))
 
