@@ -29,9 +29,12 @@ from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.system.log_files import LogFollower
+from ovenbird.process.tasks import first_of
 
 FOREIGN_REQUESTS = "switch.foreign_requests"
 POLL_S, LOG_POLL_S = 12.0, 2.0
+RESTART_POLL_S = 0.3
+"""The requests around a restart of ovn-controller are ignored, so it must be noticed before the flows are replaced."""
 DROP_POLLS = 10
 OWN_CHANGE_S = 30.0
 _SHORT_SESSION = re.compile(rf"\|connmgr\|INFO\|{INTEGRATION_BRIDGE}<->\S+ {SHORT_SESSION_LOG} \((.*)\)")
@@ -94,7 +97,9 @@ class OpenFlowWatch:
                 await self._renew_counts()
             if self._effect is Effect.LOSS:
                 await self._reinstall()
-            await asyncio.sleep(LOG_POLL_S)
+            if running := installation[0]:
+                await first_of(daemon.wait_for_exit(running), asyncio.sleep(LOG_POLL_S - RESTART_POLL_S))
+            await asyncio.sleep(RESTART_POLL_S)
 
     def _installation(self) -> tuple[daemon.Running | None, int]:
         return daemon.find(self._controller), self._chassis.flows.sessions

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import time
 
 import pytest
@@ -11,6 +12,7 @@ from tests.lab.cluster.site import GATEWAYS, OUTSIDE, Site, ping
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync, stays_true
 
+from ovenbird.host.drift.openflow import FOREIGN_REQUESTS
 from ovenbird.host.gateways.announcing.bridge_rules import BLOCKED, MUTED
 from ovenbird_lab.lab.faults import CpuQuota, Stop, heal, inject
 from ovenbird_lab.lab.faults.network import SwitchOutage
@@ -45,6 +47,27 @@ def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom
         eventually_sync(lambda: not database.victim.is_alive, within_s=10)
     relays[0].heal()
     eventually_sync(lambda: not relays[1].victim.is_alive, within_s=10)
+
+
+def test_flow_that_is_added_right_after_a_restart_of_ovn_controller_is_reported(breakable: Site) -> None:
+    node, flow = breakable.lab.node("n1"), "priority=60000,udp,tp_dst=7777"
+    add = f"ovs-ofctl add-flow br-int {flow},actions=drop"
+    await_removal = f"while ovs-ofctl dump-flows br-int udp,tp_dst=7777 | grep -q {flow}; do sleep 0.02; done"
+
+    def reports():
+        return node.logs()["agent"].read_text().count(FOREIGN_REQUESTS)
+
+    def is_reported(script):
+        before = reports()
+        node.run(["sh", "-c", script], timeout_s=60).checked()
+        return eventually_sync(lambda: reports() > before, within_s=5, every_s=0.02)
+
+    assert is_reported(add)
+    # The agent has just read the log, so the restart and the next flow both precede its next regular read.
+    assert is_reported(f"kill -9 {node.daemon('ovn-controller').pid}; {await_removal}; {add}")
+    eventually_sync(lambda: "may have changed the flows of br-int" in str(breakable.status()["warnings"]), within_s=10)
+    node.daemon("ovn-controller").signal(signal.SIGKILL)
+    eventually_sync(lambda: "flows of br-int" not in str(breakable.status()["warnings"]), within_s=20)
 
 
 def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable: Site) -> None:
