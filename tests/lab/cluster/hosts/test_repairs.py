@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import signal
 import time
 
 import pytest
 from tests.lab.cluster.gateways.evidence_support import expect
 from tests.lab.cluster.gateways.failover_support import PORTS, outages_ms, traffic
 from tests.lab.cluster.site import GATEWAYS, OUTSIDE, Site, ping
+from tests.lab.drift.changes import REINSTALL
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync, stays_true
 
@@ -64,9 +64,9 @@ def test_flow_that_is_added_right_after_a_restart_of_ovn_controller_is_reported(
 
     assert is_reported(add)
     # The agent has just read the log, so the restart and the next flow both precede its next regular read.
-    assert is_reported(f"kill -9 {node.daemon('ovn-controller').pid}; {await_removal}; {add}")
+    assert is_reported(f"{REINSTALL}; {await_removal}; {add}")
     eventually_sync(lambda: "may have changed the flows of br-int" in str(breakable.status()["warnings"]), within_s=10)
-    node.daemon("ovn-controller").signal(signal.SIGKILL)
+    node.run(["sh", "-c", REINSTALL]).checked()
     eventually_sync(lambda: "flows of br-int" not in str(breakable.status()["warnings"]), within_s=20)
 
 

@@ -46,22 +46,31 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
     eventually_sync(lambda: not any("echoes" in site.facts(host) for host in set(HOME.values())), within_s=10)
 
 
-@pytest.mark.parametrize(
-    ("probe", "state"),
-    [({"ports": ["newest"]}, "answered"), ({"ports": ["vm1"], "to": "newest", "udp": 5353}, "closed")],
-    ids=["source", "destination"],
-)
-def test_workload_that_its_host_is_still_attaching_is_tested(site: Site, probe: dict[str, Any], state: str) -> None:
+def test_workload_that_its_host_is_still_attaching_is_tested(site: Site) -> None:
     site.apply("kind: Port\nname: newest\nspec: {network: blue}\n")
-    delay = Stop(lab=site.lab, node="n2", daemon="agent")
+    try:
+        attach(site.api, "newest", "n1")
+        assert {ping["state"] for ping in check(site, "newest").values()} == {"answered"}
+    finally:
+        site.cli("port", "detach", "newest")
+        site.delete(("Port", "newest"))
+
+
+def test_check_waits_for_the_attachment_of_its_destination_but_not_for_an_unrelated_one(site: Site) -> None:
+    def attached(**probe: Any) -> int:
+        return site.api.post("/v1/connectivity", {"ports": ["vm1"], "dry_run": True, **probe})["attached"]
+
+    before, delay = attached(), Stop(lab=site.lab, node="n2", daemon="agent")
+    site.apply("kind: Port\nname: newest\nspec: {network: blue}\n")
     try:
         with ThreadPoolExecutor() as pool:
             delay.inject()
             attach(site.api, "newest", "n2")
-            checking = pool.submit(site.api.post, "/v1/connectivity", probe, timeout_s=120)
-            stays_true(lambda: not checking.done(), for_s=1, every_s=0.1)
+            to_newest = pool.submit(attached, to="newest")
+            assert attached() == before
+            stays_true(lambda: not to_newest.done(), for_s=0.5, every_s=0.1)
             delay.heal()
-        assert {ping["state"] for ping in checking.result()["pings"]} == {state}
+        assert to_newest.result() == before + 1
     finally:
         delay.heal()
         site.cli("port", "detach", "newest")
