@@ -109,6 +109,20 @@ def test_host_network_survives_init_reapply_reboot_and_uninstall(server: Server)
     assert server.lease is None or server.provider.lease() == server.lease
 
 
+@pytest.mark.parametrize("server", ["networkd-dhcp"], indirect=True)
+def test_network_manager_that_finishes_after_the_agent_has_started_does_not_time_out(server: Server) -> None:
+    # systemd-networkd finishes when it has its link-local address, and only if it still has the leased one.
+    slow = server.machine.path("/etc/systemd/network/50-wired.network.d/slow.conf")
+    slow.parent.mkdir()
+    slow.write_text("[Network]\nIPv6DuplicateAddressDetection=7\n")
+    server.machine.do("ovenbird", "init", "--uplink", "ext=eth0", timeout_s=180)
+
+    server.reboot()
+
+    server.await_healthy()
+    assert server.machine.do("systemctl", "is-active", "systemd-networkd-wait-online").strip() == "active"
+
+
 @pytest.mark.parametrize("server", ["ifupdown-static", "ifupdown-dhcpcd", "networkd-dhcp", "nm-dhcp"], indirect=True)
 def test_network_manager_owns_the_interface_again_after_a_rollback(server: Server) -> None:
     machine = server.machine

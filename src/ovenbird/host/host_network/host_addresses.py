@@ -50,6 +50,7 @@ from ovenbird.plan.chassis.switch import (
 )
 from ovenbird.plan.firewall.findings import Severity
 from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.daemons import unit
 from ovenbird.process.system.abandoned_moves import OWN_UPLINK, AbandonedMove, read_abandoned_move
 from ovenbird.process.system.addresses import is_local
 from ovenbird.process.system.links import find_obstacles, has_addresses, read_state
@@ -140,7 +141,7 @@ UPLINK_GIVEN_UP = "uplink.given_up"
 NOT_ASSERTED = "underlay.not_asserted"
 
 COMPLETE_S = 10.0
-"""How long to wait for the network manager to configure everything that the interface had at its last move."""
+"""How long to wait for the network manager to finish, and to configure all that the interface had at its last move."""
 ANY_ADDRESS_S = 60.0
 """How long to wait for the first address of an uplink that had one before. After that, it is treated as having none."""
 QUIET_S, QUIET_TRIES = 0.5, 4
@@ -449,7 +450,7 @@ class HostAddresses:
             await move.converge()
         elif moved is not None:
             return True
-        elif name in self._addressed and bridge in state.links and self._is_configured(name, config_of(state, name)):
+        elif name in self._addressed and bridge in state.links and await self._is_configured(name, state):
             await self._begin(move, bridge, state)
         await move.renumber(self._host.address if name == self.own else "")
         if (moved := move.moved) is not None:
@@ -459,8 +460,9 @@ class HostAddresses:
         self._logged |= set(self._given_up(name))
         return moved is not None or name not in self._addressed or not self.bridge_for(name)
 
-    def _is_configured(self, interface: str, config: Config) -> bool:
+    async def _is_configured(self, interface: str, state: KernelState) -> bool:
         """Return whether the network manager has finished. Once the interface is a port, DHCP gets no replies on it."""
+        config = config_of(state, interface)
         if interface == self.own and not has_address(config, self._host.address):
             return False
         if not addresses_of(config):
@@ -470,7 +472,10 @@ class HostAddresses:
             return False
         last = last_move(self._layout, interface)
         waited_s = time.monotonic() - self._addressed_s.setdefault(interface, time.monotonic())
-        return last is None or waited_s > COMPLETE_S or last.is_complete(config)
+        if waited_s > COMPLETE_S:
+            return True
+        # A manager that loses the address before it has reported it delays the boot until its timeout.
+        return (last is None or last.is_complete(config)) and not await unit.is_network_starting()
 
     async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:
         name, file = move.interface, self._candidate_bridges(move.interface)[bridge]

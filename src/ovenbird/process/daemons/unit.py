@@ -106,6 +106,11 @@ async def start(
     return True
 
 
+async def is_network_starting() -> bool:
+    """Return whether the boot still waits for a network manager to report that the host is online."""
+    return are_enabled() and (await _state("network-online.target")).is_changing
+
+
 def _commands_of(daemon: str) -> str:
     """Return a drop-in that replaces the old command line of a transient unit."""
     sh = f"/bin/sh {SCRIPTS / daemon}"
