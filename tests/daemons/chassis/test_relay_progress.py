@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -36,21 +36,41 @@ class SlowClient(Client):
         return await super().call(method, params, timeout_s=timeout_s)
 
 
-async def start_member_and_relay(stack: AsyncExitStack, directory: Path) -> tuple[OvsdbServer, OvsdbServer]:
+async def start_slow_link(stack: AsyncExitStack, server: OvsdbServer, delay_s: float) -> str:
+    """Return a remote that leads to a server, with a delay in each direction."""
+
+    async def delay(source, target):
+        with closing(target), suppress(ConnectionError):
+            while data := await source.read(65536):
+                asyncio.get_running_loop().call_later(delay_s, target.write, data)
+
+    async def connect(reader, writer):
+        there, here = await asyncio.open_connection(server.host, server.port)
+        await asyncio.gather(delay(reader, here), delay(there, writer))
+
+    port = free_port()
+    await stack.enter_async_context(await asyncio.start_server(connect, "127.0.0.1", port))
+    return f"tcp:127.0.0.1:{port}"
+
+
+async def start_member_and_relay(
+    stack: AsyncExitStack, directory: Path, delay_s: float = 0
+) -> tuple[OvsdbServer, OvsdbServer]:
     raft = ("create-cluster", f"tcp:127.0.0.1:{free_port()}")
     member = await stack.enter_async_context(OvsdbServer(schema=SCHEMAS[Database.SB], create=raft))
     relay = OvsdbServer(schema=SCHEMAS[Database.SB], directory=directory)
-    relay.file = Path(f"relay:{SB}:{member.remote}")
+    relay.file = Path(f"relay:{SB}:{await start_slow_link(stack, member, delay_s) if delay_s else member.remote}")
     stack.push_async_callback(relay.kill)
     await relay.start()
     return member, relay
 
 
-async def test_slow_relay_of_a_busy_database_is_behind_only_by_its_delay(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("client_type", "delay_s"), [(SlowClient, 0), (Client, 0.4)], ids=["replies", "link"])
+async def test_slow_relay_of_a_busy_database_is_behind_only_by_its_delay(tmp_path: Path, client_type, delay_s) -> None:
     async with AsyncExitStack() as stack:
-        member, relay = await start_member_and_relay(stack, tmp_path)
+        member, relay = await start_member_and_relay(stack, tmp_path, delay_s)
         members = await stack.enter_async_context(Client(SB, [member.remote], leader_only=False))
-        relayed = await stack.enter_async_context(SlowClient(SB, [relay.unix], leader_only=False))
+        relayed = await stack.enter_async_context(client_type(SB, [relay.unix], leader_only=False))
         for client in (members, relayed):
             await client.wait_connected(timeout_s=10)
         progress = RelayProgress(tmp_path / "behind")

@@ -28,6 +28,8 @@ class RelayProgress:
         self._behind_since_s = time.monotonic() if marker.exists() else None
         self._awaited: str | None = None
         """The last transaction that was seen on a member, until the relay has it too."""
+        self._missed: dict[str, float] = {}
+        """The first transaction that the relay has lacked since it last had one, and when it was asked for it."""
         self._position: tuple[str | None, int | None] | None = None
         """The cluster ID and log index at which a member was last asked."""
 
@@ -68,15 +70,22 @@ class RelayProgress:
         if (awaited := self._awaited) is None:
             return
         self._note(is_behind=True)
-        asked_s = time.monotonic()
-        try:
-            _, is_found = await _ask_history(relay, awaited)
-        except OvsdbError:
-            return
-        if is_found and awaited == self._awaited:
+        newest = {awaited: time.monotonic()}
+        # While SB is busy, a relay behind a slow link never has the newest transaction.
+        with suppress(OvsdbError):
+            for transaction, asked_s in (newest | self._missed).items():
+                _, is_found = await _ask_history(relay, transaction)
+                if is_found:
+                    self._note_found(transaction, asked_s)
+                    return
+            self._missed = self._missed or newest
+
+    def _note_found(self, transaction: str, asked_s: float) -> None:
+        self._missed = {}
+        if transaction == self._awaited:
             self._awaited = None
             self._note(is_behind=False)
-        elif is_found and self.is_behind:  # it lacks at most what has changed during this query
+        elif self.is_behind:  # it lacks at most what has changed since then
             self._behind_since_s = asked_s
 
     async def _compare_with_active_server(self, server: Client, relay: Client) -> None:
