@@ -99,7 +99,14 @@ class OpenFlowWatch:
                 await self._reinstall()
             if running := installation[0]:
                 await first_of(daemon.wait_for_exit(running), asyncio.sleep(LOG_POLL_S - RESTART_POLL_S))
+                await self._await_end_of_session(running)
             await asyncio.sleep(RESTART_POLL_S)
+
+    async def _await_end_of_session(self, controller: daemon.Running) -> None:
+        """Wait for a busy switch if ovn-controller has exited. It logs that session only when it notices."""
+        if daemon.find(self._controller) != controller:
+            with suppress(*UNAVAILABLE):
+                await daemon.appctl_patiently(self._chassis.vswitchd_spec, "version", idle_s=POLL_S)
 
     def _installation(self) -> tuple[daemon.Running | None, int]:
         return daemon.find(self._controller), self._chassis.flows.sessions

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import struct
 import time
 
 import pytest
@@ -12,8 +14,9 @@ from tests.lab.drift.changes import REINSTALL
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync, stays_true
 
-from ovenbird.host.drift.openflow import FOREIGN_REQUESTS
+from ovenbird.host.drift.openflow import FOREIGN_REQUESTS, LOG_POLL_S
 from ovenbird.host.gateways.announcing.bridge_rules import BLOCKED, MUTED
+from ovenbird.process.system.log_files import LogFollower
 from ovenbird_lab.lab.faults import CpuQuota, Stop, heal, inject
 from ovenbird_lab.lab.faults.network import SwitchOutage
 from ovenbird_lab.lab.topology import PHYSNET
@@ -68,6 +71,33 @@ def test_flow_that_is_added_right_after_a_restart_of_ovn_controller_is_reported(
     eventually_sync(lambda: "may have changed the flows of br-int" in str(breakable.status()["warnings"]), within_s=10)
     node.run(["sh", "-c", REINSTALL]).checked()
     eventually_sync(lambda: "flows of br-int" not in str(breakable.status()["warnings"]), within_s=20)
+
+
+def test_session_that_ends_with_ovn_controller_is_not_foreign_if_a_busy_switch_logs_it_late(breakable: Site) -> None:
+    node = breakable.lab.node("n1")
+    controller, busy = node.daemon("ovn-controller"), Stop(lab=breakable.lab, node="n1", daemon="vswitchd")
+    hello = struct.pack("!BBHI", 1, 0, 8, 0)
+    add_flow = struct.pack("!BBHII52xIHH", 1, 14, 72, 0, 0x3FFFFF, 0xFFFFFFFF, 0xFFFF, 0)  # priority 0, drops all
+
+    def reports():
+        return node.logs()["agent"].read_text().count(FOREIGN_REQUESTS)
+
+    # ovn-controller's own last flows would need a bundle that takes seconds to commit, so this session sends them.
+    with socket.socket(socket.AF_UNIX) as session:
+        session.connect(f"/proc/{controller.pid}/root/run/openvswitch/br-int.mgmt")
+        session.sendall(hello)
+        assert session.recv(100)
+        before, switch_log = reports(), LogFollower(node.logs()["ovs-vswitchd"])
+        switch_log.appended()
+        busy.inject()
+        session.sendall(add_flow)
+    node.run(["sh", "-c", REINSTALL]).checked()
+    eventually_sync(lambda: node.pids().get("ovn-controller", controller) != controller, within_s=10)
+    stays_true(lambda: reports() == before, for_s=1)
+    busy.heal()
+
+    eventually_sync(lambda: "1 flow_mods in the last 0 s (1 adds)" in switch_log.appended(), within_s=10)
+    stays_true(lambda: reports() == before, for_s=3 * LOG_POLL_S)
 
 
 def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable: Site) -> None:
