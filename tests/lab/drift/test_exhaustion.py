@@ -187,6 +187,8 @@ def test_growth_of_learned_addresses_is_named(traffic):
     site = traffic.site
     (port,) = site.sb("Port_Binding", "datapath", "tunnel_key", where=["logical_port=guest"])
     (switch,) = site.sb("Datapath_Binding", "tunnel_key", where=["external_ids:name=blue"])
+    # This port learns no addresses. After an update of such a port, OVN 25.03 deletes its rows until a recomputation.
+    output(site, "c1", "ovn-appctl -t /run/ovn/ovn-northd.ctl inc-engine/recompute; ovn-nbctl --wait=sb sync")
     for high in range(20):
         keys = {"dp_key": switch["tunnel_key"], "port_key": port["tunnel_key"]}
         macs = ("02:00:00:" + (high << 16 | low).to_bytes(3).hex(":") for low in range(500))
