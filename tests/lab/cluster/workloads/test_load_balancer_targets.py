@@ -208,9 +208,10 @@ def test_host_of_a_target_may_write_its_result_without_a_recompute_of_northd(sit
         site.apply(CHECKED_DECLARED)
         stack.callback(site.cli, "delete", "-f", "-", given=CHECKED_DECLARED)
         host = eventually_sync(lambda: chassis_names().get("vm1"), within_s=20)
+        northd = ["ovn-appctl", "-t", "/run/ovn/ovn-northd.ctl"]
         for node in site.centrals:
-            stack.callback(node.run, ["ovn-appctl", "-t", "ovn-northd", "resume"])
-            node.run(["ovn-appctl", "-t", "ovn-northd", "pause"])
+            stack.callback(node.run, [*northd, "resume"])
+            node.run([*northd, "pause"]).checked()
         stale = {"op": "update", "table": "Service_Monitor", "where": [], "row": {"chassis_name": ""}}
         site.central().run(
             ["ovsdb-client", "transact", "unix:/run/ovn/ovnsb_db.sock", json.dumps(["OVN_Southbound", stale])]
