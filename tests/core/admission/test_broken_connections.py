@@ -91,6 +91,7 @@ WITHOUT_SNAT = router("gateways: {mode: active-active, active: 2}", "snat: false
             floating_ip("distributed: true"),
             "the connections of Port/a through FloatingIP/ip",
         ),
+        ([router(), floating_ip("stateless: true")], floating_ip(), "the connections of Port/a through FloatingIP/ip"),
         ([router(), floating_ip()], floating_ip(port="b"), "the connections of Port/a through FloatingIP/ip"),
         ([router(), balancer("a", UDP)], balancer("b", UDP), "the UDP flows to the removed targets Port/a"),
         ([router(external="snat: false"), balancer("a")], balancer("b"), "the connections from outside to the removed"),

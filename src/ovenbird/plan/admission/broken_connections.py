@@ -170,6 +170,8 @@ def _by_floating_ip(before: Declared | None, after: Declared, old: InventoryView
                 "distributed",
                 f"the connections of Port/{was.port} through {after.key}, which gets another MAC address",
             )
+        elif was.stateless and not spec.stateless:
+            yield "stateless", f"the connections of Port/{was.port} through {after.key}, which were not tracked"
         if was.port == spec.port:
             versions = {6} if is_same and spec.address6 and not was.address6 else set()
     if versions and not _keeps_snat(spec, versions, old):
