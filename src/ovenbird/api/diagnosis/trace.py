@@ -33,7 +33,7 @@ from ovenbird.plan.trace.flow import MAX_ROUTERS, DropReason, Flow, Protocol, fl
 from ovenbird.plan.trace.foreign import as_address, datapath_name
 from ovenbird.plan.trace.gaps import Continuation, Gaps
 from ovenbird.plan.trace.output import Step, parse_trace
-from ovenbird.plan.trace.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
+from ovenbird.plan.trace.path import HOST_DEAD, Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.plan.workloads.inventory import State
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.system.keys import tls_of, tls_options
@@ -69,9 +69,16 @@ class Tracer:
 
         See `ovenbird docs packet-tracing`.
         """
-        protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         await self._service.store.ready(READY_S)
+        found = await self._trace(query)
+        if (why := found["why"]) is None or why["rule"] != HOST_DEAD:
+            return found
+        # A host gets its BFD sessions with its first workload, and they start down.
         await self._service.gateways.await_new_sessions()
+        return await self._trace(query)
+
+    async def _trace(self, query: Packet) -> Trace:
+        protocol = Protocol() if query.protocol == "icmp" else Protocol(query.protocol, query.port)
         view = self._service.store.inventory
         try:
             source = resolve_source(query.source, view)

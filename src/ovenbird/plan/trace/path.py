@@ -18,6 +18,7 @@ from ovenbird.plan.trace.flow import DropReason, Flow, routed_prefix
 from ovenbird.plan.trace.output import Step, backends, packets, rewrites
 from ovenbird.plan.trace.rules import allowed_by
 
+HOST_DEAD = "host_dead"
 _RESIDENT = re.compile(r'is_chassis_resident\("([^"]+)"\)')
 _OUTPUT = re.compile(r'/\* output to "([^"]*)", type "([^"]*)" \*/')
 _REDIRECT = re.compile(r'outport = "(cr-[^"]+)"')
@@ -221,6 +222,6 @@ def _host_problem(hop: Hop, places: Bindings, view: InventoryView) -> DropReason
         return DropReason("no_gateway", f"{hop.name} has no active gateway", "`ovenbird status` shows the reason")
     if why := places.away.get(hop.host):
         return DropReason(
-            "host_dead", f"{hop.name} is on {hop.host}, which is down or unreachable: {why}", "see `ovenbird status`"
+            HOST_DEAD, f"{hop.name} is on {hop.host}, which is down or unreachable: {why}", "see `ovenbird status`"
         )
     return None
