@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons
+from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons, second_gateway
 from tests.lab.cluster.site import DISTRIBUTED, DUAL_PUBLIC, FLOATING, SMALL, SMALL_LAB_FILE, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST, Topology
@@ -154,12 +154,9 @@ def test_addresses_answer_without_the_agents(site: Site, addresses: list[str]) -
 
 def test_real_second_gateway_is_still_reported(site: Site) -> None:
     move_r1(site, "g2")
-    for daemon in ("agent", "ovn-controller"):
-        Stop(lab=site.lab, node="g2", daemon=daemon).inject()
-    site.cli("gateway", "move", "r1", "--to", "g1", "--force")
-    blamed = eventually_sync(lambda: reasons(site), within_s=45, every_s=0.5)
+    with second_gateway(site, "r1"):
+        blamed = eventually_sync(lambda: reasons(site), within_s=45, every_s=0.5)
     assert {reason["rule"] for reason in blamed} == {"address.duplicate_gateway"}
-    heal(site.lab)
     eventually_sync(lambda: not reasons(site), within_s=45, every_s=0.5)
 
 

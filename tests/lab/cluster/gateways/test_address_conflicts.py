@@ -7,12 +7,9 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons
+from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons, second_gateway
 from tests.lab.cluster.site import DECLARED, DISTRIBUTED, DUAL_PUBLIC, FLOATING, R1, VLAN, Site
 from tests.waiting import eventually_sync, exactly
-
-from ovenbird.plan.objects.names import gateway_group
-from ovenbird_lab.lab.faults import Stop
 
 pytestmark = pytest.mark.lab
 
@@ -76,28 +73,21 @@ def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Si
     site.apply("{kind: Router, name: twice, spec: {external: {network: public, address: 172.16.0.78, snat: false}}}")
     try:
         assert site.cli("wait").status == 0
-        stale = eventually_sync(lambda: site.active("twice"), within_s=10)
+        eventually_sync(lambda: site.active("twice"), within_s=10)
         successor = site.standby("twice")
-        assert site.cli("pause", "--for", "5m", "--reason", "priorities are set by hand").status == 0
-        frozen = [Stop(lab=site.lab, node=stale, daemon=name) for name in ("agent", "ovn-controller")]
-        for fault in frozen:
-            fault.inject()
-        # The controller would not move a router away from a gateway that cannot follow.
-        promote = ("ha-chassis-group-add-chassis", gateway_group("twice"), successor, "32767")
-        site.central().run(["ovn-nbctl", "--no-leader-only", *promote]).checked()
-        (found,) = eventually_sync(
-            lambda: [one for one in reasons(site) if one["subject"] == "Router/twice"], within_s=WITHIN_S, every_s=0.5
-        )
-        assert found["rule"] == "address.duplicate_gateway"
-        assert successor in found["message"]
-        # The stale gateway's replies must not redirect the switch to it permanently.
-        mac = assigned(site, "Router", "twice")["mac"]
-        eventually_sync(lambda: site.fdb(mac) == f"x-{successor}", within_s=5)
-        for fault in frozen:
-            fault.heal()
+        with second_gateway(site, "twice"):
+            (found,) = eventually_sync(
+                lambda: [one for one in reasons(site) if one["subject"] == "Router/twice"],
+                within_s=WITHIN_S,
+                every_s=0.5,
+            )
+            assert found["rule"] == "address.duplicate_gateway"
+            assert successor in found["message"]
+            # The stale gateway's replies must not redirect the switch to it permanently.
+            mac = assigned(site, "Router", "twice")["mac"]
+            eventually_sync(lambda: site.fdb(mac) == f"x-{successor}", within_s=5)
         eventually_sync(lambda: not reasons(site), within_s=WITHIN_S, every_s=0.5)
     finally:
-        site.cli("resume")
         site.delete(("Router", "twice"))
 
 
