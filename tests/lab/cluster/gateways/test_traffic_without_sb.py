@@ -37,6 +37,7 @@ from tests.waiting import eventually_sync
 from ovenbird.host.wire.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
 from ovenbird.plan.capabilities import Internals
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
+from ovenbird.process.daemons.supervisor import DAEMON_START_FAILED
 from ovenbird.process.system.reserve import BLOCK_BYTES, MIN_BYTES
 from ovenbird_lab.lab.faults import DiskFull, Kill, Partition, PowerOff, heal
 from ovenbird_lab.lab.faults.daemons import control_socket
@@ -409,6 +410,8 @@ def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site
         assert working(cases, within_s=15), daemon
     reboot(site, standby)
     assert working(cases, within_s=15)
+    since_boot = site.lab.node(standby).logs()["agent"].read_text().rpartition('"agent.started"')[2]
+    assert DAEMON_START_FAILED not in since_boot
 
 
 _CENTRAL_GATEWAYS = SMALL_LAB_FILE.replace("[gateway]", "[central, gateway]")

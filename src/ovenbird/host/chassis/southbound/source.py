@@ -387,6 +387,7 @@ class Southbound:
         served = self._layout.southbound_copy_served
         if not served.exists():
             with contextlib.suppress(OSError):  # the server's start then fails, which is reported
+                served.parent.mkdir(parents=True, exist_ok=True)  # after a boot, this is the first daemon of OVN
                 await asyncio.to_thread(copy_atomically, self._layout.southbound_copy_file, served)
 
     async def _serve_copy(self, *preparations: Callable[[], Awaitable[None]]) -> None:
