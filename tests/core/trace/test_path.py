@@ -96,6 +96,17 @@ def test_load_balancer_is_not_blamed_for_a_packet_in_another_external_network(ne
     assert [why and why.rule for why in reasons] == [leaving, unresolved]
 
 
+def test_virtual_ip_without_a_holder_is_named_if_it_is_the_target_of_a_load_balancer() -> None:
+    virtual = declared("vip", Port(network="blue", holders=("vm2",)), address="192.168.1.50")
+    steps = [
+        Step("blue", "vm1", "", "ls_in_lb", "ct.new", ("ct_lb_mark(backends=192.168.1.12:80,192.168.1.50:80);",)),
+        Step("r1", "r1_blue", "r1_blue", "lr_in_arp_request", "eth.dst == 00:00:00:00:00:00", ("arp { };",)),
+    ]
+    view = Inventory([PUBLIC, R1, BLUE, VM1, VM2, virtual])
+    why = packet_path(steps, replace(TO_WEB, target="192.168.1.80"), Bindings({}), view).why
+    assert (why.rule, why.message) == ("not_attached", "no workload holds the virtual IP Port/vip")
+
+
 def test_address_in_an_external_network_is_external_although_a_wider_prefix_is_routed_to_a_workload() -> None:
     spec = Router(external={"network": "public"}, routes=[{"to": "172.16.0.0/12", "via": VM1.assigned.address}])
     view = Inventory([PUBLIC, replace(R1, spec=spec), BLUE, VM1])

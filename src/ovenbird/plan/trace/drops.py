@@ -12,7 +12,7 @@ from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.load_balancers import balancers_at
 from ovenbird.plan.trace.endpoints import external_of, owner_in
 from ovenbird.plan.trace.flow import MAX_ROUTERS, DropReason, Flow, Protocol, not_held, unknown_address
-from ovenbird.plan.trace.output import Step
+from ovenbird.plan.trace.output import Step, backends, balanced_to
 from ovenbird.plan.trace.rules import acl_drop_reason
 
 NOT_LEARNT = DropReason(
@@ -64,10 +64,19 @@ def unresolved(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryV
     network = outport.partition("_")[2]
     if view.get(Key("Network", network)) is None:
         return not_balanced(flow, view, towards=outport.rpartition("_")[2]) or NOT_LEARNT
+    # The trace shows which target was chosen only if the router has its MAC address. It lacks only a virtual IP's.
+    targets = [balanced_to(flow, socket).target for each in earlier for socket in backends(each)]
+    if virtual_ips := [Key("Port", name) for name, port in _ports_at(network, targets, view).items() if port.holders]:
+        return not_held(*virtual_ips)
     address = (*(routed_via(routing[-1]) if routing else ()), flow.target)[0]
-    owner = owner_in(network, address, view)
-    port = view.spec(Port, owner.name) if owner is not None and owner.kind == "Port" else None
-    return not_attached(owner.name, port) if owner and port else unknown_address(network, address)
+    found = (not_attached(name, port) for name, port in _ports_at(network, [address], view).items())
+    return next(found, unknown_address(network, address))
+
+
+def _ports_at(network: str, addresses: Sequence[str], view: InventoryView) -> dict[str, Port]:
+    owners = (owner_in(network, address, view) for address in addresses)
+    names = (owner.name for owner in owners if owner is not None and owner.kind == "Port")
+    return {name: port for name in names if (port := view.spec(Port, name))}
 
 
 def listeners_at(address: str, view: InventoryView) -> dict[Protocol, Key]:

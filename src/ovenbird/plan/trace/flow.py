@@ -120,10 +120,10 @@ def _workload(port: Declared, holder: str, view: InventoryView) -> Declared | Dr
     return view.get(Key("Port", holder)) or not_held(port.key)
 
 
-def not_held(virtual_ip: Key) -> DropReason:
-    """Return the drop reason for a virtual IP without a holder."""
+def not_held(*virtual_ips: Key) -> DropReason:
+    """Return the drop reason for a virtual IP without a holder. It is one of these."""
     hint = "add the address to one of its holders, and announce it with a gratuitous ARP"
-    return DropReason("not_attached", f"no workload holds the virtual IP {virtual_ip}", hint)
+    return DropReason("not_attached", f"no workload holds the virtual IP {' or '.join(map(str, virtual_ips))}", hint)
 
 
 def bridged_floating_ip(port: str, source: str, target: Endpoint, view: InventoryView) -> FloatingIP | None:
