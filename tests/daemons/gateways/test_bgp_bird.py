@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
+from ipaddress import IPv4Address
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.host.bgp.bird import CONFIGURE, PROTOCOLS, send_command
 from ovenbird.model.errors import Refused, Unavailable
+from ovenbird.process.progress import server_at
 
 CONFIGURATION = """
 router id 10.98.1.2;
@@ -38,7 +41,7 @@ def bird(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def asked(path: Path, words: str, timeout_s: float = 10.0) -> tuple[tuple[str, str], ...]:
-    return asyncio.run(send_command(path, words, timeout_s=timeout_s))
+    return asyncio.run(send_command(path, words, timeout_s=timeout_s, bird=server_at(f"unix:{path}")))
 
 
 def test_protocols_are_listed_with_details(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
@@ -62,6 +65,14 @@ def test_new_configuration_is_loaded_and_a_bad_one_is_rejected_with_its_line(
         asked(socket, CONFIGURE)
     assert "bird.conf:6" in caught.value.evidence
     assert any(text.startswith("n2 ") for _, text in asked(socket, PROTOCOLS))
+
+
+def test_busy_bird_is_waited_for(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
+    routes = "".join(f"route {IPv4Address('10.0.0.0') + at}/32 blackhole;\n" for at in range(400_000))
+    (tmp_path / "bird.conf").write_text(f"{CONFIGURATION}protocol static {{ ipv4; {routes} }}", encoding="ascii")
+    began_s = time.monotonic()
+    assert asked(tmp_path / "bird.ctl", CONFIGURE, timeout_s=0.05)
+    assert time.monotonic() - began_s > 0.05
 
 
 def test_hung_or_missing_bird_is_unavailable(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:

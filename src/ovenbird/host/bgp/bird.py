@@ -28,6 +28,7 @@ from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import cpu_priority, daemon, unit
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
+from ovenbird.process.progress import Workers, idle_timeout
 from ovenbird.process.task_supervisor import supervise_task
 from ovenbird.process.tasks import first_of
 from ovenbird.process.waiting import async_attempts
@@ -36,6 +37,7 @@ _log = logging.getLogger(__name__)
 
 PROTOCOLS = "show protocols all"
 CONFIGURE = "configure"
+BUSY_S = 10.0
 _FIRST_ERROR = 8000
 _LONGEST_LINE_BYTES = 1 << 16
 
@@ -43,15 +45,17 @@ Line = tuple[str, str]
 """Code and text."""
 
 
-async def send_command(path: Path, words: str, *, timeout_s: float) -> tuple[Line, ...]:
+async def send_command(path: Path, words: str, *, timeout_s: float, bird: Workers = tuple) -> tuple[Line, ...]:
     """Send one command and return the reply. Raises `Unavailable` on timeout, or `Refused` on an error reply.
+
+    The time in which `bird` computes or waits for a CPU does not count, up to `BUSY_S`.
 
     Each line of a reply has a four-digit code (see BIRD's reply codes). `NNNN-text` is followed by more lines, `NNNN
     text` is the last line, and a line that starts with a space continues the previous code. Codes from 8000 are errors.
     `configure` is the only command used here that changes BIRD's state.
     """
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s + BUSY_S), idle_timeout(timeout_s, bird):
             reader, writer = await asyncio.open_unix_connection(str(path), limit=_LONGEST_LINE_BYTES)
             try:
                 await _read_reply(reader)  # the greeting
@@ -167,7 +171,7 @@ class Bird:
             return
         await self._write()
         try:
-            await send_command(self._control, CONFIGURE, timeout_s=CONFIGURE_S)
+            await send_command(self._control, CONFIGURE, timeout_s=CONFIGURE_S, bird=self.spec.pids)
         except OvenbirdError as error:
             _log.error(UNCONFIGURED, extra={"error": str(error)})
 
@@ -181,7 +185,7 @@ class Bird:
 
     async def _check_sessions(self) -> CheckResult:
         try:
-            lines = await send_command(self._control, PROTOCOLS, timeout_s=QUERY_TIMEOUT_S)
+            lines = await send_command(self._control, PROTOCOLS, timeout_s=QUERY_TIMEOUT_S, bird=self.spec.pids)
         except OvenbirdError:
             self.sessions = ()
             return self._no_response_finding()
