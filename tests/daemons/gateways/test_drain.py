@@ -134,6 +134,25 @@ async def test_move_to_an_unhealthy_gateway_happens_once_it_is_healthy(
     await ordered(service, "r1", "g2", "g1")
 
 
+async def test_move_to_the_gateway_that_has_taken_over_makes_it_the_preferred_one(
+    service: ControllerService, chassis: Chassis
+) -> None:
+    await declare(service, r1="{failback_delay_s: 1}")
+    await chassis.claim(BINDING.format("r1"), "g1")
+    await chassis.report("g1", controller="not connected")
+    operations = GatewayOperations(service)
+    await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g2"}, within_s=5)
+    await chassis.claim(BINDING.format("r1"), "g2")
+    await ordered(service, "r1", "g2", "g1")
+
+    assert (await operations.move("r1", "g2")).moves == ()
+
+    async def is_preferred() -> bool:
+        return (await operations.view()).routers[0].preferred == "g2"
+
+    await eventually(is_preferred, within_s=5)
+
+
 async def test_drain_waits_for_a_gateway_that_is_starting(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback: manual}")
     await chassis.claim(BINDING.format("r1"), "g1")

@@ -28,7 +28,14 @@ from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.gateways.health.readiness import Readiness
 from ovenbird.plan.gateways.order.rebalance import Move
-from ovenbird.plan.gateways.order.requests import PendingFailback, drain_moves, rebalancing, single_move, undrain_moves
+from ovenbird.plan.gateways.order.requests import (
+    PendingFailback,
+    drain_moves,
+    preferring_another,
+    rebalancing,
+    single_move,
+    undrain_moves,
+)
 from ovenbird.plan.gateways.values import Cause, Gateways, RouterState
 from ovenbird.plan.objects.rows import Placement
 from ovenbird.plan.operations.conflicts import conflict_error, undrain_conflict
@@ -152,11 +159,11 @@ class GatewayOperations:
         """Make a gateway the router's preferred gateway, and move the router there."""
 
         def propose() -> Proposal[MovePlan]:
-            view = self._view()
-            moves = single_move(
-                self._service.gateways.foreign.resolve(router), to, view.names, view.routers, view.gateways, force=force
-            )
-            return self._set_preferred(moves, {move.router: to for move in moves}, Cause.MOVE, dry_run=dry_run)
+            view, name = self._view(), self._service.gateways.foreign.resolve(router)
+            moves = single_move(name, to, view.names, view.routers, view.gateways, force=force)
+            # A router that is there only after a failover would fail back.
+            ports = [move.router for move in moves] or preferring_another(name, to, view.routers)
+            return self._set_preferred(moves, dict.fromkeys(ports, to), Cause.MOVE, dry_run=dry_run)
 
         return await self._write_once_started(propose)
 
@@ -175,7 +182,7 @@ class GatewayOperations:
         self, moves: tuple[Move, ...], preferred: dict[str, str], cause: Cause, *, dry_run: bool
     ) -> Proposal[MovePlan]:
         state = self._store.state
-        if dry_run or not moves:
+        if dry_run or not preferred:
             return Proposal(MovePlan(moves), None)
         txn = _begin_transaction(
             f"{cause.value}: {_abbreviate([f'{port} to {gateway}' for port, gateway in preferred.items()])}", state

@@ -151,6 +151,12 @@ def single_move(
     return () if at == to and found.order[0] == to else tuple(sorted(found_moves))
 
 
+def preferring_another(router: str, gateway: str, routers: Sequence[RouterState]) -> list[str]:
+    """Return the router and those that move with it, unless this gateway is their preferred one."""
+    found = next(each for each in routers if each.name == router)
+    return [each.name for each in _moving_along(found, routers) if each.preferred != gateway]
+
+
 def _moving_along(router: RouterState, routers: Sequence[RouterState]) -> list[RouterState]:
     """Return the router and all routers that move with it."""
     return [each for each in routers if each is router or (router.together and each.together == router.together)]
