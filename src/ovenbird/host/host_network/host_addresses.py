@@ -372,6 +372,8 @@ class HostAddresses:
 
         `reconcile` triggers a reconciliation of the switch settings. `run` handles the other interfaces.
         """
+        while await self._waits_for_network_manager():  # or a gateway could take routers while its uplink waits
+            await asyncio.sleep(BUSY_POLL_S)
         for name in sorted(self._in_tunnel_network):  # not awaited: the host is of use without its tunnels
             with suppress(OvenbirdError):  # `run` retries and reports the error
                 async with self._lock:
@@ -476,6 +478,17 @@ class HostAddresses:
             return True
         # A manager that loses the address before it has reported it delays the boot until its timeout.
         return (last is None or last.is_complete(config)) and not await unit.is_network_starting()
+
+    async def _waits_for_network_manager(self) -> bool:
+        """Return whether a move must still wait for the boot of the network."""
+        unmoved = [name for name in self._addressed if self._moves[name].moved is None]
+        if not unmoved or not await unit.is_network_starting():
+            return False
+        state, now_s = await read_state(), time.monotonic()
+        for name in unmoved:
+            if addresses_of(config_of(state, name)):
+                self._addressed_s.setdefault(name, now_s)
+        return any(now_s - self._addressed_s.get(name, self._began_s) <= COMPLETE_S for name in unmoved)
 
     async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:
         name, file = move.interface, self._candidate_bridges(move.interface)[bridge]

@@ -108,7 +108,10 @@ async def start(
 
 async def is_network_starting() -> bool:
     """Return whether the boot still waits for a network manager to report that the host is online."""
-    return are_enabled() and (await _state("network-online.target")).is_changing
+    try:
+        return are_enabled() and (await _state("network-online.target")).is_changing
+    except OvenbirdError:
+        return False
 
 
 def _commands_of(daemon: str) -> str:
