@@ -16,6 +16,8 @@ from ovenbird.ovsdb import Client, OvsdbError, Transaction
 
 POLL_S = 0.25
 REPLY_S = 1.0
+MISSED_S = 5.0
+"""How long a relay is asked for one transaction. It may never get its ID, if it has received several as one update."""
 NO_TRANSACTION = str(uuid.UUID(int=0))
 
 
@@ -78,7 +80,8 @@ class RelayProgress:
                 if is_found:
                     self._note_found(transaction, asked_s)
                     return
-            self._missed = self._missed or newest
+            is_recent = any(time.monotonic() - asked_s < MISSED_S for asked_s in self._missed.values())
+            self._missed = self._missed if is_recent else newest
 
     def _note_found(self, transaction: str, asked_s: float) -> None:
         self._missed = {}
