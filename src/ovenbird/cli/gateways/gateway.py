@@ -176,7 +176,10 @@ def _change(
     if wait_ and not dry_run:
         wait_moved(client, answer["moves"], timeout_s)
     emit(answer, output, lambda: as_moves(answer))
-    _say_moves(answer, dry_run=dry_run, wait_=wait_)
+    if verb == "move" and not (dry_run or answer["moves"]):
+        say(f"the router is already on {body['to']}, which is its preferred gateway from now on")
+    else:
+        _say_moves(answer, dry_run=dry_run, wait_=wait_)
 
 
 def _say_moves(answer: Mapping[str, Any], *, dry_run: bool, wait_: bool) -> None:

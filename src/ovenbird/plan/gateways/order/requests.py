@@ -154,7 +154,7 @@ def single_move(
 def preferring_another(router: str, gateway: str, routers: Sequence[RouterState]) -> list[str]:
     """Return the router and those that move with it, unless this gateway is their preferred one."""
     found = next(each for each in routers if each.name == router)
-    return [each.name for each in _moving_along(found, routers) if each.preferred != gateway]
+    return [each.name for each in _moving_along(found, routers) if (each.requested or each.preferred) != gateway]
 
 
 def _moving_along(router: RouterState, routers: Sequence[RouterState]) -> list[RouterState]:
