@@ -270,7 +270,7 @@ OTHERS = (
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
     _kernel("bgp", _GUARANTEES, "[bgp-dedicated"),
-    _kernel("ordinary", _ORDINARY, "[bgp-"),
+    *(_kernel(f"ordinary-{placement}", _ORDINARY, f"[bgp-{placement}-") for placement in ordinary.PLACEMENTS),
     _kernel("limits", _EXHAUSTION, "untouched", "limit"),
     _kernel("neighbors", _files("lab/cluster", "gateways/traffic_without_sb"), "neighbors"),
     _kernel(
