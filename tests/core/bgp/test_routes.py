@@ -8,7 +8,15 @@ from tests.core.samples import declared
 from ovenbird.model.cluster import Bfd, Bgp, Neighbor
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Router
 from ovenbird.plan.bgp.bird import Session, configuration, ended_by_bfd, read_sessions, uplink_finding
-from ovenbird.plan.bgp.routes import AdvertisedRoute, RoutedNetwork, advertised_routes, changes, routed_networks, rules
+from ovenbird.plan.bgp.routes import (
+    AdvertisedRoute,
+    RouteChanges,
+    RoutedNetwork,
+    advertised_routes,
+    changes,
+    routed_networks,
+    rules,
+)
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.plan.gateways.health.checks import State
 
@@ -46,21 +54,18 @@ def test_addresses_of_other_networks_get_no_route() -> None:
     assert advertised_routes(served(R1), []) == frozenset()
 
 
-def test_additions_precede_deletions_and_unchanged_routes_are_untouched() -> None:
+def test_unchanged_routes_are_untouched() -> None:
     there = {AdvertisedRoute(R1, BRIDGE), AdvertisedRoute("10.1.0.0/24", BRIDGE, R9)}
     wanted = {AdvertisedRoute(R1, BRIDGE), AdvertisedRoute(FLOATING, BRIDGE)}
-    assert changes(wanted, wanted) == ()
-    assert changes(wanted, there) == (
-        f"route replace {FLOATING} dev {BRIDGE} proto 111 table 111",
-        f"route del 10.1.0.0/24 via {R9} dev {BRIDGE} proto 111 table 111 onlink",
+    assert changes(wanted, wanted) == RouteChanges()
+    assert changes(wanted, there) == RouteChanges(
+        added=(AdvertisedRoute(FLOATING, BRIDGE),), deleted=(AdvertisedRoute("10.1.0.0/24", BRIDGE, R9),)
     )
 
 
 def test_a_prefix_that_moves_to_another_router_is_replaced_and_not_deleted() -> None:
     before, after = (AdvertisedRoute("10.1.0.0/24", BRIDGE, via) for via in (R9, R1))
-    assert changes({after}, {before}) == (
-        f"route replace 10.1.0.0/24 via {R1} dev {BRIDGE} proto 111 table 111 onlink",
-    )
+    assert changes({after}, {before}) == RouteChanges(added=(after,))
 
 
 def test_router_traffic_never_uses_the_hosts_default_route() -> None:

@@ -14,10 +14,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from ovenbird.host.bgp.route_table import change_routes, read_routes
 from ovenbird.host.wire.openflow import change_flows
 from ovenbird.model.cluster import provider_bridge
 from ovenbird.model.layout import Layout
-from ovenbird.plan.bgp.routes import PROTOCOL, RULES_FROM, TABLE, AdvertisedRoute, RoutedNetwork, changes, rules
+from ovenbird.plan.bgp.routes import RULES_FROM, RoutedNetwork, changes, rules
 from ovenbird.plan.chassis.switch import routed_mac
 from ovenbird.process.command import CommandFailed, run
 
@@ -98,24 +99,9 @@ async def ensure_flows(layout: Layout, physnets: Collection[str]) -> None:
         await change_flows(layout, provider_bridge(physnet), lines, timeout_s=FLOWS_S)
 
 
-async def read_routes() -> frozenset[AdvertisedRoute]:
-    """Return our routes in the kernel. Raises `OvenbirdError`."""
-    try:
-        shown = await _json("-4", "route", "show", "table", str(TABLE), "proto", str(PROTOCOL))
-    except CommandFailed:  # a table without routes does not exist
-        return frozenset()
-    return frozenset(AdvertisedRoute(each["dst"], each.get("dev", ""), each.get("gateway", "")) for each in shown)
-
-
-async def change_routes(lines: Collection[str]) -> None:
-    """Apply `ip -batch` lines, continuing after errors. Raises `OvenbirdError` if any of them fails."""
-    await run("ip", "-4", "-force", "-batch", "-", stdin="\n".join(lines) + "\n")
-
-
 async def clear() -> None:
-    """Remove the routes, rules and filter from a host that no longer routes. Raises `OvenbirdError`."""
-    if there := await read_routes():
-        await change_routes(changes((), there))
+    """Remove the routes, rules and filter from a host that no longer routes. Raises `OvenbirdError`, `OSError`."""
+    await change_routes(changes((), await read_routes()))
     await ensure_rules((), ())
     with suppress(CommandFailed):  # the table never existed
         await run("nft", "delete", "table", "ip", NFT_TABLE)

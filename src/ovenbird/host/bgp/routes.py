@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.host.bgp import links as routed_links
+from ovenbird.host.bgp import route_table
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.cluster import Bgp, provider_bridge
 from ovenbird.model.errors import OvenbirdError
@@ -136,8 +137,7 @@ class Routed:
             if time.monotonic() - checked_s >= POLL_S and await self._try(self._read):
                 checked_s = time.monotonic()
             wanted, waits = self._wanted(time.monotonic() - began_s)
-            lines = changes(wanted, self._installed)
-            if lines and not await self._try(self._change, lines=lines, wanted=wanted):
+            if wanted != self._installed and not await self._try(self._change, wanted=wanted):
                 checked_s, waits = -POLL_S, True
             await wait_event(self._woken, RETRY_S if waits else POLL_S)
 
@@ -154,11 +154,11 @@ class Routed:
         return routes & self._installed, True
 
     async def _read(self) -> None:
-        self._installed = await routed_links.read_routes()
+        self._installed = await route_table.read_routes()
 
-    async def _change(self, lines: tuple[str, ...], wanted: frozenset[AdvertisedRoute]) -> None:
+    async def _change(self, wanted: frozenset[AdvertisedRoute]) -> None:
         began_s = time.monotonic()
-        await routed_links.change_routes(lines)
+        await route_table.change_routes(changes(wanted, self._installed))
         new, gone = len(wanted - self._installed), len(self._installed - wanted)
         self._installed = wanted
         took_ms = round(1000 * (time.monotonic() - began_s))

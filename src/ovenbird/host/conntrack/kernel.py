@@ -10,8 +10,8 @@ from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
 from contextlib import aclosing, suppress
 from pathlib import Path
 
-from ovenbird.host.wire import conntrack_netlink
-from ovenbird.host.wire.conntrack_netlink import Request
+from ovenbird.host.wire import conntrack_netlink, netlink
+from ovenbird.host.wire.netlink import Request
 from ovenbird.model.errors import Unavailable
 from ovenbird.plan.conntrack.entries import TCP, Entry
 from ovenbird.process.system.ruleset import netfilter_socket
@@ -173,14 +173,12 @@ async def _exchange(requests: Sequence[Request], only_error: int = 0) -> tuple[d
             for first in range(0, len(requests), _BATCH):
                 if first:
                     await asyncio.sleep(0)
-                link.send(
-                    conntrack_netlink.encode(requests[first : first + _BATCH])
-                )  # returns when all are carried out
+                link.send(netlink.encode(requests[first : first + _BATCH]))  # returns when all are carried out
                 for kind, number, message in _replies(link):
                     if kind == conntrack_netlink.NEW:
                         entries[first + number] = conntrack_netlink.entry_of(message)
-                    elif kind == conntrack_netlink.ERROR:
-                        errors[first + number] = conntrack_netlink.errno_of(message)
+                    elif kind == netlink.ERROR:
+                        errors[first + number] = netlink.errno_of(message)
     if only_error and (other := next((each for each in errors.values() if each != only_error), 0)):
         raise OSError(other, f"ctnetlink: {os.strerror(other)}")
     return entries, errors
@@ -189,18 +187,18 @@ async def _exchange(requests: Sequence[Request], only_error: int = 0) -> tuple[d
 def _replies(link: socket.socket) -> Iterator[tuple[int, int, bytes]]:
     with suppress(BlockingIOError):
         while True:
-            yield from conntrack_netlink.messages(link.recv(_DATAGRAM_BYTES))
+            yield from netlink.messages(link.recv(_DATAGRAM_BYTES))
 
 
 async def _dump(zone: int | None) -> AsyncGenerator[list[bytes]]:
     """Yield the messages of a dump. A thread makes the calls, because one that finds nothing walks the whole table."""
     with netfilter_socket() as link:
-        await asyncio.to_thread(link.send, conntrack_netlink.encode([conntrack_netlink.dump(zone)]))
+        await asyncio.to_thread(link.send, netlink.encode([conntrack_netlink.dump(zone)]))
         while True:
-            found = list(conntrack_netlink.messages(await asyncio.to_thread(link.recv, _DATAGRAM_BYTES)))
+            found = list(netlink.messages(await asyncio.to_thread(link.recv, _DATAGRAM_BYTES)))
             yield [message for kind, _, message in found if kind == conntrack_netlink.NEW]
             kind, _, last = found[-1]
             if kind != conntrack_netlink.NEW:
-                if error := conntrack_netlink.errno_of(last):
+                if error := netlink.errno_of(last):
                     raise OSError(error, f"ctnetlink: {os.strerror(error)}")
                 return

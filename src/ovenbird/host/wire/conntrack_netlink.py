@@ -8,15 +8,25 @@ from __future__ import annotations
 import socket
 import struct
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterator
 
+from ovenbird.host.wire.netlink import (
+    ATTRIBUTE,
+    CREATE,
+    DUMP,
+    EXCLUSIVE,
+    HEADER,
+    Request,
+    attribute,
+    attributes,
+    messages,
+)
 from ovenbird.plan.conntrack.entries import BALANCED, BLOCKED, ICMP, ICMP6, TCP, Ends, Entry, Phase
 
 NEW_AND_DESTROYED = 0b101
 """The multicast groups NFNLGRP_CONNTRACK_NEW and NFNLGRP_CONNTRACK_DESTROY."""
-ERROR, DONE, NEW, _GET, DELETE = 2, 3, 0x100, 0x101, 0x102
-_REQUEST, _EXCLUSIVE, _CREATE, _DUMP = 1, 0x200, 0x400, 0x300
-_NESTED, _TYPE_MASK = 0x8000, 0x3FFF
+NEW, _GET, DELETE = 0x100, 0x101, 0x102
+_NESTED = 0x8000
 _ORIGINAL, _REPLY, _STATUS, _PROTOINFO, _NAT_SOURCE, _TIMEOUT, _MARK = 1, 2, 3, 4, 6, 7, 8
 _NAT_DESTINATION, _ZONE, _MARK_MASK, _LABELS = 13, 18, 21, 22
 _SEEN_REPLY, _ASSURED, _CONFIRMED = 2, 4, 8
@@ -25,16 +35,13 @@ _WINDOW_SCALE, _SACK_PERMITTED, _BE_LIBERAL = 1, 2, 8
 _MAX_WINDOW_SCALE = 14
 _LABELS_BYTES = 16
 
-_HEADER = struct.Struct("=IHHII")
-_ATTRIBUTE = struct.Struct("=HH")
-_FIRST_ATTRIBUTE = _HEADER.size + 4
-_ERRNO = struct.Struct("=i")
+_FIRST_ATTRIBUTE = HEADER.size + 4
 _PORTS, _ICMP_FIELDS = struct.Struct("!4xH6xH2x"), struct.Struct("!4xH6xB7xB3x")
 _TCP_STATE_AT = 12
 
 
 def _header(kind: int, value_bytes: int) -> bytes:
-    return _ATTRIBUTE.pack(4 + value_bytes, kind)
+    return ATTRIBUTE.pack(4 + value_bytes, kind)
 
 
 class _Family:
@@ -56,9 +63,6 @@ _WITH_PORTS_HEADER = _header(2 | _NESTED, 24) + _header(1, 1)
 _WITH_PORTS = struct.Struct("!8sB3x4sH2x4sH2x")
 _NAT_PORT_HEADER = _header(3 | _NESTED, 8) + _header(1, 2)
 
-Request = tuple[int, int, bytes]
-"""The type, flags and body of a message."""
-
 
 def key_of(entry: Entry) -> bytes:
     """Return the part of a request that selects an entry: its family, original tuple and zone."""
@@ -77,7 +81,7 @@ def get(key: bytes) -> Request:
 
 def dump(zone: int | None) -> Request:
     """Return the request for the entries of a zone, or for all. Linux before 6.8 ignores the zone."""
-    return _GET, _DUMP, bytes(4) + (b"" if zone is None else _attribute(_ZONE, zone.to_bytes(2)))
+    return _GET, DUMP, bytes(4) + (b"" if zone is None else attribute(_ZONE, zone.to_bytes(2)))
 
 
 def delete(entry: Entry) -> Request:
@@ -112,37 +116,15 @@ def create(entry: Entry, timeout_s: int) -> Request:
     if entry.protocol == TCP:
         parts.append(_IN_MIDSTREAM)
     if entry.labels:
-        parts.append(_attribute(_LABELS, entry.labels.to_bytes(_LABELS_BYTES, sys.byteorder)))
-    return NEW, _CREATE | _EXCLUSIVE, b"".join(parts)
-
-
-def encode(requests: Iterable[Request]) -> bytes:
-    """Return the datagram of some requests, which are numbered from 0. Changes are answered only if they fail."""
-    return b"".join(
-        _HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, number, 0) + body
-        for number, (kind, flags, body) in enumerate(requests)
-    )
-
-
-def messages(datagram: bytes) -> Iterator[tuple[int, int, bytes]]:
-    """Yield the type, the number of the request, and the bytes of each message from the kernel."""
-    at = 0
-    while at < len(datagram):
-        length, kind, _, number, _ = _HEADER.unpack_from(datagram, at)
-        yield kind, number, datagram[at : at + length]
-        at += max(_HEADER.size, (length + 3) & ~3)
-
-
-def errno_of(message: bytes) -> int:
-    """Return the error of an `ERROR` or `DONE` message, or 0."""
-    return -int(_ERRNO.unpack_from(message, _HEADER.size)[0])
+        parts.append(attribute(_LABELS, entry.labels.to_bytes(_LABELS_BYTES, sys.byteorder)))
+    return NEW, CREATE | EXCLUSIVE, b"".join(parts)
 
 
 def zone_of(message: bytes) -> int:
     """Return the zone of a `NEW` or `DELETE` message, much faster than `entry_of`."""
     at = _FIRST_ATTRIBUTE
     while at < len(message):
-        length, kind = _ATTRIBUTE.unpack_from(message, at)
+        length, kind = ATTRIBUTE.unpack_from(message, at)
         if kind == _ZONE:
             return int.from_bytes(message[at + 4 : at + 6])
         at += (length + 3) & ~3
@@ -151,12 +133,8 @@ def zone_of(message: bytes) -> int:
 
 def entry_of(message: bytes) -> Entry:
     """Return the entry of a `NEW` or `DELETE` message. The latter has no labels."""
-    found, at = {}, _FIRST_ATTRIBUTE
-    while at < len(message):
-        length, kind = _ATTRIBUTE.unpack_from(message, at)
-        found[kind & _TYPE_MASK] = message[at : at + length]
-        at += (length + 3) & ~3
-    family = _IPV6 if message[_HEADER.size] == _IPV6.number else _IPV4
+    found = attributes(message, _FIRST_ATTRIBUTE)
+    family = _IPV6 if message[HEADER.size] == _IPV6.number else _IPV4
     protocol, original = _ends(family, found[_ORIGINAL])
     mark = int.from_bytes(found.get(_MARK, b"")[4:])
     labels = int.from_bytes(found.get(_LABELS, b"")[4:], sys.byteorder)
@@ -215,8 +193,8 @@ def _tuple(kind: int, protocol: int, ends: Ends) -> bytes:
         rest = _WITH_PORTS.pack(_WITH_PORTS_HEADER, protocol, *ports)
     else:
         first = 4 if protocol == ICMP else 7
-        fields = (_attribute(first + at, value.to_bytes(1 if at else 2)) for at, value in enumerate(ends.icmp))
-        rest = _nested(2, _attribute(1, bytes((protocol,))) + b"".join(fields))
+        fields = (attribute(first + at, value.to_bytes(1 if at else 2)) for at, value in enumerate(ends.icmp))
+        rest = _nested(2, attribute(1, bytes((protocol,))) + b"".join(fields))
     return _nested(kind, family.before_source + source + family.before_destination + destination + rest)
 
 
@@ -227,16 +205,12 @@ def _nat(kind: int, address: str, port: int) -> bytes:
     return _nested(kind, family.before_nat + packed + _NAT_PORT_HEADER + (port << 16).to_bytes(4))
 
 
-def _attribute(kind: int, value: bytes) -> bytes:
-    return _ATTRIBUTE.pack(4 + len(value), kind) + value + b"\0\0\0"[: -len(value) % 4]
-
-
 def _nested(kind: int, attributes: bytes) -> bytes:
-    return _ATTRIBUTE.pack(4 + len(attributes), kind | _NESTED) + attributes
+    return ATTRIBUTE.pack(4 + len(attributes), kind | _NESTED) + attributes
 
 
 def _number(kind: int, value: int) -> bytes:
-    return _ATTRIBUTE.pack(8, kind) + value.to_bytes(4)
+    return ATTRIBUTE.pack(8, kind) + value.to_bytes(4)
 
 
 def _in_midstream() -> bytes:
@@ -247,7 +221,7 @@ def _in_midstream() -> bytes:
     """
     flags = bytes((_WINDOW_SCALE | _SACK_PERMITTED | _BE_LIBERAL,)) * 2  # the value and its mask
     values = (bytes((_TCP_ESTABLISHED,)), *[bytes((_MAX_WINDOW_SCALE,))] * 2, flags, flags)
-    return _nested(_PROTOINFO, _nested(1, b"".join(_attribute(at, value) for at, value in enumerate(values, 1))))
+    return _nested(_PROTOINFO, _nested(1, b"".join(attribute(at, value) for at, value in enumerate(values, 1))))
 
 
 _IN_MIDSTREAM = _in_midstream()

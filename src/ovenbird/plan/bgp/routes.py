@@ -48,11 +48,13 @@ class AdvertisedRoute:
     via: str = ""
     """The router that leads to the prefix; "" for an address that is resolved directly by ARP."""
 
-    def to_line(self) -> str:
-        """Return the arguments of `route replace` and `route del` for `ip -batch`."""
-        via = f" via {self.via}" if self.via else ""
-        onlink = " onlink" if self.via else ""
-        return f"{self.prefix}{via} dev {self.bridge} proto {PROTOCOL} table {TABLE}{onlink}"
+
+@dataclass(frozen=True, slots=True)
+class RouteChanges:
+    """Changes of the dedicated table. An added route replaces another one with the same prefix."""
+
+    added: tuple[AdvertisedRoute, ...] = ()
+    deleted: tuple[AdvertisedRoute, ...] = ()
 
 
 def advertised_routes(
@@ -122,14 +124,11 @@ def filter_chains(physnets: Iterable[str], hosts: Iterable[str]) -> str:
 """
 
 
-def changes(wanted: Collection[AdvertisedRoute], there: Collection[AdvertisedRoute]) -> tuple[str, ...]:
-    """Return the `ip -batch` lines that reconcile the routes, with additions first."""
+def changes(wanted: Collection[AdvertisedRoute], there: Collection[AdvertisedRoute]) -> RouteChanges:
+    """Return the changes that reconcile the routes."""
     new, gone = set(wanted) - set(there), set(there) - set(wanted)
     kept = {each.prefix for each in wanted}
-    return (
-        *(f"route replace {each.to_line()}" for each in sorted(new)),
-        *(f"route del {each.to_line()}" for each in sorted(gone) if each.prefix not in kept),
-    )
+    return RouteChanges(tuple(sorted(new)), tuple(each for each in sorted(gone) if each.prefix not in kept))
 
 
 def routed_networks(declared: Collection[Declared], physnets: Collection[str]) -> tuple[RoutedNetwork, ...]:
