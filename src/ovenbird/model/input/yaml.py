@@ -132,6 +132,8 @@ def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
         mark = error.problem_mark or error.context_mark
         line, column = (mark.line + 1, mark.column + 1) if mark else (0, 0)
         what = ", ".join(part for part in (error.context, error.problem) if part)
+        if "nesting depth" in what:  # the scanner looks ahead, so it can reach its own limit first
+            raise _too_deep(file, line) from error
         raise _malformed(file, line, f"invalid YAML: {what} at column {column}", _hint(text, line)) from error
     except yaml.reader.ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
@@ -140,7 +142,7 @@ def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
         line = text.count("\n", 0, error.start) + 1
         raise _malformed(file, line, "invalid YAML: a lone Unicode surrogate is not allowed", "remove it") from error
     except _TooDeep as error:
-        raise _malformed(file, int(str(error)), f"nested deeper than {MAX_DEPTH} levels", "") from error
+        raise _too_deep(file, int(str(error))) from error
 
 
 def _build_documents(text: str, file: str) -> tuple[list[Located], list[Problem]]:
@@ -160,6 +162,10 @@ def _build_documents(text: str, file: str) -> tuple[list[Located], list[Problem]
 def _split_json_values(text: str) -> str:
     """Turn consecutive JSON values, as in JSON Lines, into YAML documents. Return "" if the text is not JSON."""
     return _JSON_VALUE.sub("--- ", text) if text.lstrip().startswith(("{", "[")) else ""
+
+
+def _too_deep(file: str, line: int) -> UserError:
+    return _malformed(file, line, f"nested deeper than {MAX_DEPTH} levels", "")
 
 
 def _malformed(file: str, line: int, message: str, hint: str) -> UserError:
