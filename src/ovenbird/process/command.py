@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from ovenbird.model.errors import Down, Timeout
+from ovenbird.process import syscalls
 from ovenbird.process.procfs import with_descendants
 from ovenbird.process.progress import Workers, idle_timeout
 
@@ -82,7 +83,7 @@ def _input_file(text: str) -> Iterator[int]:
     if not text:
         yield asyncio.subprocess.DEVNULL
         return
-    with os.fdopen(os.memfd_create("stdin"), "w+b") as file:
+    with os.fdopen(syscalls.memfd_create("stdin"), "w+b") as file:
         file.write(text.encode(errors="surrogateescape"))
         file.seek(0)
         yield file.fileno()

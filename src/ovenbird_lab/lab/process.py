@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable
+from ovenbird.process import syscalls
 
 _FLOCK = struct.Struct("hhqqi4x")
 """struct flock of x86-64 and arm64 Linux: type, whence, start, length, pid."""
@@ -105,13 +106,13 @@ class Process:
     def signal(self, number: signal.Signals) -> bool:
         """Send a signal to this exact process, and return whether it was still running."""
         try:
-            descriptor = os.pidfd_open(self.pid)
+            descriptor = syscalls.pidfd_open(self.pid)
         except OSError:
             return False
         try:
             if not self.is_alive:
                 return False
-            signal.pidfd_send_signal(descriptor, number)
+            syscalls.pidfd_send_signal(descriptor, number)
         except ProcessLookupError:
             return False
         finally:
@@ -121,7 +122,7 @@ class Process:
     def wait_gone(self, *, timeout_s: float) -> bool:
         """Wait until the process has exited. For the init of a PID namespace, this includes all its processes."""
         try:
-            descriptor = os.pidfd_open(self.pid)
+            descriptor = syscalls.pidfd_open(self.pid)
         except OSError:
             return True
         try:

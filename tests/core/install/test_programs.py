@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from ovenbird.cli.hosts.join import init
 from ovenbird.install import programs, system_setup
 from ovenbird.install.system_setup import is_tested
 from ovenbird.model.errors import UserError
+from ovenbird.process import syscalls
 from ovenbird_lab.cli.lab import lab
 
 
@@ -62,8 +62,8 @@ def test_only_debian_12_and_13_count_as_tested():
     assert not is_tested({})
 
 
-def test_a_python_without_pidfds_is_refused_at_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.delattr(os, "pidfd_open")
+def test_a_kernel_without_pidfds_is_refused_at_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(syscalls, "_PIDFD_OPEN", -1)  # the kernel answers ENOSYS
     for command, words in ((agent, ["--root", str(tmp_path)]), (init, ["--dry-run"]), (lab, ["ls"])):
         error = CliRunner().invoke(command, words).exception
         assert isinstance(error, UserError)

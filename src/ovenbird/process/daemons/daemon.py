@@ -22,6 +22,7 @@ from signal import SIGKILL, SIGTERM
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.plan.repairs.policy import HUNG, Rule
+from ovenbird.process import syscalls
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import cpu_priority, unit
 from ovenbird.process.daemons import resources as open_files
@@ -159,7 +160,7 @@ def read_small_file(path: str | Path) -> str:
 async def wait_for_exit(running: Running) -> None:
     """Return as soon as the process has exited."""
     try:
-        fd = os.pidfd_open(running.pid)
+        fd = syscalls.pidfd_open(running.pid)
     except ProcessLookupError:
         return
     try:

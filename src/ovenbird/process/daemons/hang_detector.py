@@ -19,6 +19,7 @@ from pathlib import Path
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.repairs.activity import Activity, Liveness, Sample, observe
 from ovenbird.plan.repairs.policy import HUNG_AND_BLOCKING
+from ovenbird.process import syscalls
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.repairs import repairs
@@ -133,9 +134,9 @@ class HangDetector:
 
 def _kill(running: Running) -> None:
     with suppress(ProcessLookupError):
-        fd = os.pidfd_open(running.pid)
+        fd = syscalls.pidfd_open(running.pid)
         try:
             if (now := daemon.process_of(running.pid)) is not None and now.started == running.started:
-                signal.pidfd_send_signal(fd, signal.SIGKILL)
+                syscalls.pidfd_send_signal(fd, signal.SIGKILL)
         finally:
             os.close(fd)

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import os
 import socket
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.process import syscalls
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.process import Process
 
@@ -29,8 +29,6 @@ MiB).
 REPEAT_S = 1.0
 _SO_RCVBUFFORCE = 33
 """socket(7): allows root to exceed net.core.rmem_max."""
-_PIDFD_GETFD = 438
-"""The system call number, which is the same on all architectures. Python has no wrapper for it."""
 
 
 @contextlib.asynccontextmanager
@@ -67,13 +65,13 @@ def enlarge_queues(lab: Lab) -> dict[str, int]:
 
 def _enlarge_switch_queues(switch: Process) -> int:
     """Enlarge the queues of one switch and return their number. Raises `OSError` if not permitted or it has exited."""
-    pidfd = os.pidfd_open(switch.pid)
+    pidfd = syscalls.pidfd_open(switch.pid)
     try:
         if not switch.is_alive:
             return 0
         count = 0
         for descriptor in _packet_descriptors(switch.pid):
-            with _copy(pidfd, descriptor) as copied:
+            with socket.socket(fileno=syscalls.pidfd_getfd(pidfd, descriptor)) as copied:
                 copied.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, QUEUE_BYTES // 2)
                 count += 1
         return count
@@ -89,10 +87,3 @@ def _packet_descriptors(pid: int) -> Iterator[int]:
         with contextlib.suppress(FileNotFoundError):
             if str(link.readlink()) in inodes:
                 yield int(link.name)
-
-
-def _copy(pidfd: int, descriptor: int) -> socket.socket:
-    copied = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_GETFD, pidfd, descriptor, 0)
-    if copied < 0:
-        raise OSError(ctypes.get_errno(), "pidfd_getfd")
-    return socket.socket(fileno=copied)
