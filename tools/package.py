@@ -30,7 +30,7 @@ from tools.version import CHECKOUT, build_time
 from ovenbird.cli.completion import script
 from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 
-PYTHON = {"deb12": "3.11", "py3.12": "3.12", "deb13": "3.13", "py3.14": "3.14"}
+PYTHON = {"deb12": "3.11", "py3.12": "3.12", "deb13": "3.13", "py3.14": "3.14", "py3.15": "3.15"}
 """A package fits every Debian-family system with that Python."""
 _UNITS = Path("/usr/lib/systemd/system")
 _DOC = Path("/usr/share/doc/ovenbird")
