@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.central.active_backup.tier import guard_spec
+from ovenbird.central.databases.archives import archive_name
 from ovenbird.central.databases.server import COPY_S, ensure_compacted, server_spec, standalone_copy
 from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -103,7 +103,7 @@ async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collectio
         copy = await standalone_copy(file)
         # Raft persists ephemeral columns. A replica whose schema differs in this respect does not replicate.
         await run("ovsdb-tool", "convert", str(copy), str(SCHEMAS[database]), timeout_s=COPY_S)
-        _archive_path(file, "raft").hardlink_to(file)
+        archive_name(file, "raft").hardlink_to(file)
         await asyncio.to_thread(move_into_place, copy, file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
@@ -128,7 +128,7 @@ async def _to_raft(cluster: Cluster, host: Host, unconverted: Collection[Databas
     async def enter_raft(database: Database) -> None:
         member, file = Member(cluster, host, database, layout), layout.database_file(database)
         await daemon.stop(member.spec)
-        _archive_path(file, "active-backup").hardlink_to(file)
+        archive_name(file, "active-backup").hardlink_to(file)
         await member.create(file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
@@ -163,10 +163,5 @@ async def _archive(cluster: Cluster, host: Host, unconverted: Collection[Databas
     for database in unconverted:
         await daemon.stop(server_spec(cluster, host, database, layout))
         file = layout.database_file(database)
-        rename(file, _archive_path(file, "removed"))
+        rename(file, archive_name(file, "removed"))
         _log.warning(MODEL_LEFT, extra={"database": database.value, "now": cluster.databases})
-
-
-def _archive_path(file: Path, why: str) -> Path:
-    """Return the name under which an old file is archived."""
-    return file.with_name(f"{file.name}.{why}-{time.strftime('%Y%m%d-%H%M%S')}")

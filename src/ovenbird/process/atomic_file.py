@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+import time
+from itertools import count
 from pathlib import Path
 
 PRIVATE, PUBLIC, EXECUTABLE = 0o600, 0o644, 0o755
@@ -52,6 +54,12 @@ def rename(old: Path, new: Path) -> None:
     old.replace(new)
     for directory in dict.fromkeys((new.parent, old.parent)):
         sync(directory)
+
+
+def dated_path(stem: Path) -> Path:
+    """Return a path with the time appended. If an archive of the same second exists, the next free second is used."""
+    stamps = (time.strftime("%Y%m%d-%H%M%S", time.localtime(at_s)) for at_s in count(int(time.time())))
+    return next(path for stamp in stamps if not os.path.lexists(path := stem.with_name(f"{stem.name}-{stamp}")))
 
 
 def make_directory(directory: Path) -> None:

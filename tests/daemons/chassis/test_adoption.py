@@ -217,6 +217,17 @@ def test_adoption_that_an_earlier_version_began_is_finished_without_losing_its_a
     assert (archive.read_text("utf-8"), file.exists(), take_over.is_pending(layout)) == ("networks", False, False)
 
 
+def test_backup_that_is_interrupted_and_repeated_within_a_second_keeps_every_earlier_one(tmp_path):
+    layout = Layout(tmp_path)
+    subject = Subject({}, Cluster(name="site", hosts=(CENTRAL,)), CENTRAL)
+    for attempt in "1234":
+        write_atomically(layout.adoption / "nb.db", attempt)
+        asyncio.run(take_over.back_up(subject, layout))
+        (layout.adoption / "pending").unlink()
+    earlier = sorted(layout.adoption.parent.glob("adoption-*/nb.db"))
+    assert [file.read_text("utf-8") for file in earlier] == list("1234")
+
+
 def test_managers_are_served(switch):
     switch.configure([("set-manager", "punix:manager.sock")])
     eventually_sync(lambda: is_listening(switch.layout.ovs_run / "manager.sock"), within_s=10)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -29,7 +28,7 @@ from ovenbird.model.records.membership import Standing
 from ovenbird.pki.key_files import CA_KEY, delete_ca_key
 from ovenbird.pki.membership import ask_membership
 from ovenbird.plan.chassis.membership import Condition, Reset, condition_of, plan_reset
-from ovenbird.process.atomic_file import make_directory, rename, sync
+from ovenbird.process.atomic_file import dated_path, make_directory, rename, sync
 from ovenbird.process.system.addresses import is_local
 from ovenbird.process.waiting import attempts
 
@@ -109,7 +108,7 @@ async def reset(layout: Layout, *, dry_run: bool, force: bool) -> Outcome:
         plan=plan,
         databases=database_files(layout),
         files=[file for file in _identity_files(layout, plan) if file.exists()],
-        archive=layout.state_dir / f"reset-{time.strftime('%Y%m%d-%H%M%S')}",
+        archive=dated_path(layout.state_dir / "reset"),
     )
     if not dry_run and (outcome.databases or outcome.files):
         _stop_agent(layout)

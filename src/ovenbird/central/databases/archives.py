@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import secrets
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.records.losses import LostChanges
 from ovenbird.model.untrusted_json import read_object
-from ovenbird.process.atomic_file import PRIVATE, write_atomically
+from ovenbird.process.atomic_file import PRIVATE, dated_path, write_atomically
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +72,7 @@ def read_position(layout: Layout, database: Database) -> Position:
 
 def archive_name(file: Path, why: str) -> Path:
     """Return the path under which a database file is archived now."""
-    return file.with_name(f"{file.name}.{why}-{time.strftime('%Y%m%d-%H%M%S')}")
+    return dated_path(file.with_name(f"{file.name}.{why}"))
 
 
 def request_examination(layout: Layout, database: Database, archive: Path, position: Position) -> None:

@@ -11,7 +11,6 @@ import json
 import os
 import shlex
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +25,7 @@ from ovenbird.plan.adoption.inventory import DIGEST_KEY, Subject, to_apply, to_r
 from ovenbird.plan.adoption.ovsdb_settings import FLOWS, ROOT, Setting, vsctl_commands
 from ovenbird.plan.adoption.settings import content_digest
 from ovenbird.plan.chassis.controller_start import FLOWS_KEPT_MS, KEEP_FLOWS
-from ovenbird.process.atomic_file import EXECUTABLE, rename, sync, write_atomically
+from ovenbird.process.atomic_file import EXECUTABLE, dated_path, rename, sync, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons.database_files import make_cluster_file
 
@@ -129,7 +128,7 @@ def _vsctl(layout: Layout) -> tuple[str, ...]:
 
 def _move_aside(path: Path) -> None:
     if path.exists():
-        rename(path, path.with_name(f"{path.name}-{time.strftime('%Y%m%d-%H%M%S')}"))
+        rename(path, dated_path(path))
 
 
 async def _save_if_current(layout: Layout, database: Database) -> None:
