@@ -12,6 +12,7 @@ from tests.ovsdb.servers import OvsdbServer
 from tests.ports import free_port
 from tests.waiting import eventually, stays_true
 
+from ovenbird.host.chassis.southbound import relay_progress
 from ovenbird.host.chassis.southbound.relay_progress import POLL_S, RelayProgress
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
@@ -65,8 +66,9 @@ async def start_member_and_relay(
     return member, relay
 
 
-@pytest.mark.parametrize(("client_type", "delay_s"), [(SlowClient, 0), (Client, 0.4)], ids=["replies", "link"])
-async def test_slow_relay_of_a_busy_database_is_behind_only_by_its_delay(tmp_path: Path, client_type, delay_s) -> None:
+@pytest.mark.parametrize(("client_type", "delay_s"), [(SlowClient, 0), (Client, 0.8)], ids=["replies", "link"])
+async def test_slow_relay_of_a_busy_database_is_behind_only_by_its_delay(tmp_path, monkeypatch, client_type, delay_s):
+    monkeypatch.setattr(relay_progress, "SAMPLE_S", 0.4)  # the link's delay is longer
     async with AsyncExitStack() as stack:
         member, relay = await start_member_and_relay(stack, tmp_path, delay_s)
         members = await stack.enter_async_context(Client(SB, [member.remote], leader_only=False))

@@ -16,8 +16,8 @@ from ovenbird.ovsdb import Client, OvsdbError, Transaction
 
 POLL_S = 0.25
 REPLY_S = 1.0
-MISSED_S = 5.0
-"""How long a relay is asked for one transaction. It may never get its ID, if it has received several as one update."""
+SAMPLE_S, SAMPLES = 5.0, 6
+"""A late relay is asked for several transactions, because it lacks the IDs of those that it got in a larger update."""
 NO_TRANSACTION = str(uuid.UUID(int=0))
 
 
@@ -30,8 +30,8 @@ class RelayProgress:
         self._behind_since_s = time.monotonic() if marker.exists() else None
         self._awaited: str | None = None
         """The last transaction that was seen on a member, until the relay has it too."""
-        self._missed: dict[str, float] = {}
-        """The first transaction that the relay has lacked since it last had one, and when it was asked for it."""
+        self._missed: list[tuple[str, float]] = []
+        """Samples of the transactions that the relay lacks, newest first, and when it was first asked for each."""
         self._position: tuple[str | None, int | None] | None = None
         """The cluster ID and log index at which a member was last asked."""
 
@@ -72,19 +72,19 @@ class RelayProgress:
         if (awaited := self._awaited) is None:
             return
         self._note(is_behind=True)
-        newest = {awaited: time.monotonic()}
+        now_s = time.monotonic()
         # While SB is busy, a relay behind a slow link never has the newest transaction.
         with suppress(OvsdbError):
-            for transaction, asked_s in (newest | self._missed).items():
+            for transaction, asked_s in dict([(awaited, now_s), *self._missed]).items():
                 _, is_found = await _ask_history(relay, transaction)
                 if is_found:
                     self._note_found(transaction, asked_s)
                     return
-            is_recent = any(time.monotonic() - asked_s < MISSED_S for asked_s in self._missed.values())
-            self._missed = self._missed if is_recent else newest
+            if not self._missed or now_s - self._missed[0][1] >= SAMPLE_S:
+                self._missed = [(awaited, now_s), *self._missed][:SAMPLES]
 
     def _note_found(self, transaction: str, asked_s: float) -> None:
-        self._missed = {}
+        self._missed = [(later, at_s) for later, at_s in self._missed if at_s > asked_s and later != transaction]
         if transaction == self._awaited:
             self._awaited = None
             self._note(is_behind=False)
