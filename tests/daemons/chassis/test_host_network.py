@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.one_nic import ADDRESS, MAC, OneNic, answers, ip_state, link_state, one_nic, sh
-from tests.waiting import eventually
+from tests.waiting import eventually, stays_true
 
-from ovenbird.host.host_network import link_services, rollback
+from ovenbird.host.host_network import host_addresses, link_services, rollback
 from ovenbird.host.host_network.host_addresses import HostAddresses
 from ovenbird.host.switch.link import give_to_userspace
 from ovenbird.host.switch.underlay import find_interface, was_moved
@@ -26,6 +26,7 @@ from ovenbird.install.host_network import move_problems
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Down
 from ovenbird.model.reports.facts import State
+from ovenbird.process.daemons import unit
 from ovenbird.process.system.abandoned_moves import all_abandoned_moves
 from ovenbird.process.system.links import read_sysctls
 
@@ -311,6 +312,21 @@ async def test_an_uplink_with_other_addresses_keeps_them_and_gets_them_back(host
         assert sorted(line.replace("br-phy", "eth1") for line in ip_state()) == before
         assert (on("eth0"), host.vsctl("list-ports br-ext")) == ([ADDRESS], "")
         assert answers(GATEWAY)
+
+
+@pytest.mark.long
+async def test_boot_waits_for_the_network_manager_from_when_the_cluster_address_exists(host: OneNic, monkeypatch):
+    monkeypatch.setattr(host_addresses, "COMPLETE_S", 3.0)
+    monkeypatch.setattr(unit, "is_network_starting", lambda: asyncio.sleep(0, True))
+    sh(PLAIN)
+    agent, asked = await host.agent(ext="eth0"), asyncio.Event()
+    sh(f"ip address del {ADDRESS}/24 dev eth0; ip address add fd09::2/64 dev eth0 nodad")
+    placing = asyncio.create_task(agent.place_own(asked.set))
+    await asyncio.wait_for(asked.wait(), 10)
+    sh(PLAIN)
+    await asyncio.to_thread(stays_true, lambda: on("eth0") == [ADDRESS], for_s=1.5)
+    await asyncio.wait_for(placing, 10)
+    assert on("br-ext") == [ADDRESS]
 
 
 @pytest.mark.long

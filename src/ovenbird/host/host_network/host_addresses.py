@@ -465,10 +465,8 @@ class HostAddresses:
     async def _is_configured(self, interface: str, state: KernelState) -> bool:
         """Return whether the network manager has finished. Once the interface is a port, DHCP gets no replies on it."""
         config = config_of(state, interface)
-        if interface == self.own and not has_address(config, self._host.address):
-            return False
-        if not addresses_of(config):
-            if time.monotonic() - self._began_s > ANY_ADDRESS_S:
+        if not self._is_addressed(interface, state):
+            if interface != self.own and time.monotonic() - self._began_s > ANY_ADDRESS_S:
                 forget_move(self._layout, interface)
                 self._addressed.discard(interface)
             return False
@@ -479,6 +477,11 @@ class HostAddresses:
         # A manager that loses the address before it has reported it delays the boot until its timeout.
         return (last is None or last.is_complete(config)) and not await unit.is_network_starting()
 
+    def _is_addressed(self, interface: str, state: KernelState) -> bool:
+        """Return whether an interface has an address. The host's own interface must have the cluster address."""
+        config = config_of(state, interface)
+        return has_address(config, self._host.address) if interface == self.own else bool(addresses_of(config))
+
     async def _waits_for_network_manager(self) -> bool:
         """Return whether a move must still wait for the boot of the network."""
         unmoved = [name for name in self._addressed if self._moves[name].moved is None]
@@ -486,7 +489,7 @@ class HostAddresses:
             return False
         state, now_s = await read_state(), time.monotonic()
         for name in unmoved:
-            if addresses_of(config_of(state, name)):
+            if self._is_addressed(name, state):
                 self._addressed_s.setdefault(name, now_s)
         return any(now_s - self._addressed_s.get(name, self._began_s) <= COMPLETE_S for name in unmoved)
 
