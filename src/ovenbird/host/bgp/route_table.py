@@ -1,7 +1,8 @@
 """Reads and changes the advertised routes in the kernel (rtnetlink(7)).
 
 A failover waits for these changes, and starting `ip` takes several hundred milliseconds on a busy host. The calls run
-in a thread, because the kernel blocks them while it reconfigures any interface.
+in a thread, because the kernel blocks them while it reconfigures any interface. The thread is not shared, so that they
+stay in order and never wait for a stalled disk.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import socket
 import struct
 import sys
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from ovenbird.host.switch.link import interface_indexes
@@ -29,16 +31,17 @@ _RTMSG = struct.Struct("=BB2xBBBBI")
 _BATCH = 100
 """The errors of this many requests fit the socket's receive buffer."""
 _DATAGRAM_BYTES = 1 << 16
+_THREAD = ThreadPoolExecutor(1)
 
 
 async def read_routes() -> frozenset[AdvertisedRoute]:
     """Return our routes. Raises `OSError`."""
-    return await asyncio.to_thread(_read)
+    return await asyncio.wrap_future(_THREAD.submit(_read))
 
 
 async def change_routes(changes: RouteChanges) -> None:
     """Add routes and then delete routes, continuing after errors. Raises `OSError` for the first that has failed."""
-    await asyncio.to_thread(_change, changes)
+    await asyncio.wrap_future(_THREAD.submit(_change, changes))
 
 
 def _read() -> frozenset[AdvertisedRoute]:

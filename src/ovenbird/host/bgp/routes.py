@@ -28,6 +28,7 @@ from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.bgp.routes import (
     AdvertisedRoute,
+    RouteChanges,
     RoutedNetwork,
     advertised_routes,
     changes,
@@ -137,7 +138,8 @@ class Routed:
             if time.monotonic() - checked_s >= POLL_S and await self._try(self._read):
                 checked_s = time.monotonic()
             wanted, waits = self._wanted(time.monotonic() - began_s)
-            if wanted != self._installed and not await self._try(self._change, wanted=wanted):
+            needed = changes(wanted, self._installed)
+            if needed != RouteChanges() and not await self._try(self._change, needed=needed, wanted=wanted):
                 checked_s, waits = -POLL_S, True
             await wait_event(self._woken, RETRY_S if waits else POLL_S)
 
@@ -156,9 +158,9 @@ class Routed:
     async def _read(self) -> None:
         self._installed = await route_table.read_routes()
 
-    async def _change(self, wanted: frozenset[AdvertisedRoute]) -> None:
+    async def _change(self, needed: RouteChanges, wanted: frozenset[AdvertisedRoute]) -> None:
         began_s = time.monotonic()
-        await route_table.change_routes(changes(wanted, self._installed))
+        await route_table.change_routes(needed)
         new, gone = len(wanted - self._installed), len(self._installed - wanted)
         self._installed = wanted
         took_ms = round(1000 * (time.monotonic() - began_s))
