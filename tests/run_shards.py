@@ -69,7 +69,9 @@ class Job:
 
 
 CHECKS = Job("checks", ("sh", "-c", "scripts/check && scripts/docs"))
-OTHER_PYTHON = Job("other-python", ("scripts/test-python",))
+OTHER_PYTHON = Job(
+    "other-python", ("env", f"PYTEST_ADDOPTS=--junitxml={REPORTS}/other-python.xml", "scripts/test-python")
+)
 _TRY_ROOT = (
     f"scripts/setup {' '.join(MACHINE_PACKAGES)} && {shlex.quote(sys.executable)} -m tests.hosts.inside --version"
 )
