@@ -177,7 +177,7 @@ def _change(
         wait_moved(client, answer["moves"], timeout_s)
     emit(answer, output, lambda: as_moves(answer))
     if verb == "move" and not (dry_run or answer["moves"]):
-        say(f"the router is already on {body['to']}, which is its preferred gateway from now on")
+        say(f"the router is already on {body['to']}, which is its preferred gateway")
     else:
         _say_moves(answer, dry_run=dry_run, wait_=wait_)
 
