@@ -80,6 +80,8 @@ def members(file: Path, limit_mib: int | None = None) -> Iterator[Member]:
                 if entry.isreg():
                     yield Member(entry.name, entry.size, _chunks(archive, entry))
                 entry.pax_headers = {}  # tarfile keeps every entry
+        if any(window.last_read):  # tarfile takes an invalid header for the end of the archive
+            raise BadArchive("a member's header is invalid")
         _verify_checksum(stream)
 
 
@@ -89,11 +91,13 @@ class _Window:
 
     stream: IO[bytes]
     end: int
+    last_read: bytes = b""
 
     def read(self, size: int) -> bytes:
         if not 0 <= size <= self.end - self.tell():
             raise BadArchive(f"a member's headers exceed the limit of {MAX_HEADER_BYTES} bytes")
-        return self.stream.read(size)
+        self.last_read = self.stream.read(size)
+        return self.last_read
 
     def seek(self, position: int) -> int:
         if not self.tell() <= position <= self.end:

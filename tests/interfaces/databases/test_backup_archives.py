@@ -77,6 +77,7 @@ MALFORMED = {
     "negative header size": bomb(header("x", -512, tarfile.XHDTYPE), 1),
     "truncated": packed(member("nb.db", os.urandom(50_000)))[:25_000],
     "truncated plain tar": member("nb.db", bytes(50_000))[:25_000],
+    "corrupt later header": member("a", b"") + with_bit_flipped(member("nb.db", b"x"), 1) + END,
     "without checksum": packed(member("nb.db", b"x"))[:-8],
     "corrupt content": with_bit_flipped(gzip.compress(member("nb.db", bytes(5000)) + END, 0), 2000),
     "corrupt compression": b"\x1f\x8b\x08" + bytes(7) + b"\xff" * 100,
