@@ -107,6 +107,53 @@ def test_isolated_gateway_that_cannot_release_its_routers_is_blocked_unless_all_
     assert gateway.after(2.5) == blocked
 
 
+def isolated_with_the_others():
+    """Return a gateway whose ovn-controller has released its router, after the other one has reported the same."""
+    ranks = Ranks(above={ROUTER: frozenset(), FLOATING_IP: frozenset(), OTHER_ROUTER: G2})
+    gateway = Gateway(sessions=DOWN, served=frozenset(), follows_sb=True, ranks=ranks)
+    assert not gateway.decision.awaited, "the other gateway may be taking over"
+    assert gateway.after(0.25, isolated_peers_s={"g2": gateway.now_s + 0.25}).awaited == OWN
+    return gateway
+
+
+def test_routes_of_an_isolated_gateway_end_when_another_gateway_recovers_first():
+    gateway = isolated_with_the_others()
+    assert gateway.after(2.375).awaited == OWN
+    assert not gateway.after(0.125).awaited
+    assert not gateway.after(0.125, sessions=UP).awaited
+
+
+@pytest.mark.parametrize(("wait_s", "served"), [(0, OWN), (0.125, frozenset())])
+def test_routes_of_a_recovered_gateway_wait_two_seconds_for_its_flows(wait_s, served):
+    gateway = isolated_with_the_others()
+    waiting = gateway.after(1.875, sessions=UP, isolated_peers_s={})
+    assert waiting == Decision(awaited=OWN, has_timers=True)
+    assert waiting.is_returning, "its ranks must stay known"
+    assert gateway.after(wait_s, served=served) == Decision(answering=served)
+
+
+@pytest.mark.parametrize(
+    "ranks",
+    [Ranks(above=dict.fromkeys(OWN, G2)), Ranks(above=dict.fromkeys(OWN, frozenset()), granted={"g2": frozenset()})],
+    ids=["in-sb", "by-message"],
+)
+def test_recovered_gateway_withdraws_the_routes_for_which_it_was_demoted(ranks):
+    gateway = isolated_with_the_others()
+    assert not gateway.after(0.125, sessions=UP, ranks=ranks).awaited
+
+
+def test_gateway_that_was_isolated_long_before_the_others_advertises_nothing():
+    ranks = Ranks(above=dict.fromkeys(OWN, frozenset()))
+    gateway = Gateway(sessions=DOWN, served=frozenset(), follows_sb=True, ranks=ranks)
+    assert not gateway.after(3, isolated_peers_s={"g2": gateway.now_s + 3}).awaited
+
+
+def test_routes_stay_for_as_long_as_all_gateways_are_isolated():
+    gateway = isolated_with_the_others()
+    for _ in range(10):
+        assert gateway.after(1, isolated_peers_s={"g2": gateway.now_s + 1}).awaited == OWN
+
+
 def test_compute_host_is_never_isolated():
     assert Gateway(sessions=DOWN, southbound=None, follows_sb=False).after(5) == NORMAL
 

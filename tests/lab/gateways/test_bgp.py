@@ -24,8 +24,10 @@ from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
+from ovenbird.host.wire import routed_beacon
 from ovenbird_lab.drill.load.load import Load, Stream
-from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, PowerOff, Stop
+from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, Partition, PowerOff, Stop
+from ovenbird_lab.lab.faults.network import SwitchOutage
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 
@@ -265,6 +267,28 @@ def test_gateway_whose_ovn_controller_misses_a_failover_stops_advertising(site: 
     site.lab.node(active).run([*appctl, "debug/resume"]).checked()
     routes = ["ip", "route", "show", "table", "111", R1]
     eventually_sync(lambda: not site.lab.node(active).run(routes).stdout, within_s=8)
+
+
+@pytest.mark.parametrize("recovers", ["both", "standby"])
+def test_routes_stay_while_all_gateways_are_isolated_and_follow_the_recovery(site: Routed, recovers: str) -> None:
+    active, standby = site.active("r1"), other(site.active("r1"))
+
+    def is_bound() -> bool:
+        return any(row["chassis"] for row in site.sb("Port_Binding", "chassis", where=["type=chassisredirect"]))
+
+    outage = SwitchOutage(lab=site.lab, plane="data")
+    outage.inject()
+    eventually_sync(lambda: not is_bound(), within_s=10)
+    # The gateways keep telling each other that they are isolated, so the routes have had time to change.
+    with site.capture("outside", f"r-{active}", f"icmp[4:2] = {routed_beacon.ISOLATED}") as seen:
+        eventually_sync(lambda: len(seen.matching("echo request")) > 10, within_s=10)
+    assert [site.advertisers(address) for address in OF_R1] == [{active}] * 2
+
+    if recovers == "standby":
+        Partition(lab=site.lab, nodes=(active,), plane="data").inject()
+    outage.heal()
+    serving_afterwards = standby if recovers == "standby" else active
+    eventually_sync(lambda: quiet(lambda: site.is_routed_via(serving_afterwards)), within_s=20)
 
 
 def test_killed_bird_is_restarted_and_routes_return(site: Routed) -> None:

@@ -87,6 +87,10 @@ async def ensure_sysctls(physnets: Collection[str], neighbors: Iterable[str]) ->
         # A router sends ARP requests for addresses in its network that other gateways serve.
         _set(f"conf/{name}/proxy_arp", 1)
         _set(f"neigh/{name}/proxy_delay", 0)
+        # A route can precede the flows that answer ARP. The kernel asks more often than by default, for the same 3 s.
+        _set(f"neigh/{name}/retrans_time_ms", 200)
+        _set(f"neigh/{name}/mcast_solicit", 15)
+        _set(f"neigh/{name}/ucast_solicit", 15)
 
 
 async def ensure_flows(layout: Layout, physnets: Collection[str]) -> None:

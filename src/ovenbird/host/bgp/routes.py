@@ -2,7 +2,7 @@
 
 A route is added as soon as the flows show that its address is served here, and removed as soon as they do not. Routes
 survive an agent restart: none is removed just because the state is not known yet. A route is never added while hosts
-still send to the previous gateway.
+still send to the previous gateway. While all gateways are isolated, each advertises what it will serve afterwards.
 """
 
 from __future__ import annotations

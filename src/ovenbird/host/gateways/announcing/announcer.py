@@ -222,7 +222,7 @@ class Announcer:
             self._on_uplinks = frozenset(one for one in decision.answering if one.physnet in self._host.uplinks)
             self._schedule_frames(self._on_uplinks - decision.rules.suppressed)
         if self._routed is not None:
-            routes = decision.answering - self._on_uplinks - decision.withdrawn
+            routes = (decision.answering | decision.awaited) - self._on_uplinks - decision.withdrawn
             is_known = self._admission.is_followed and Feature.ANNOUNCEMENTS not in self._off
             self._routed.set_served(ServedAddresses(addresses=routes, is_known=self._has_read and is_known))
         return self._on_uplinks - decision.rules.suppressed

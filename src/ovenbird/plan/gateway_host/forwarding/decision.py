@@ -13,12 +13,12 @@ from enum import Enum
 
 from ovenbird.plan.chassis.southbound_path import Path, SouthboundState, Step, next_step
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
-from ovenbird.plan.gateway_host.forwarding import gate, isolation, pair, planned_move, yielding
+from ovenbird.plan.gateway_host.forwarding import gate, isolation, pair, planned_move, returning, yielding
 from ovenbird.plan.gateway_host.forwarding.gate import Gate, Phase, Sessions, Startup
 from ovenbird.plan.gateway_host.forwarding.isolation import Isolation
 from ovenbird.plan.gateway_host.forwarding.pair import PairState
 from ovenbird.plan.gateway_host.forwarding.planned_move import Move, Requests
-from ovenbird.plan.gateway_host.forwarding.returning import Ranks, own_addresses
+from ovenbird.plan.gateway_host.forwarding.returning import Awaited, Ranks, own_addresses
 from ovenbird.plan.gateway_host.forwarding.yielding import Uplinks, Yield
 
 RECENT_LOSS_S = 2.0
@@ -95,6 +95,7 @@ class State:
     yielding: Yield = field(default_factory=Yield)
     isolation: Isolation = field(default_factory=Isolation)
     muting: Muting = field(default_factory=Muting)
+    awaited: Awaited = field(default_factory=Awaited)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,6 +127,8 @@ class Decision:
     """The addresses that are served and not muted."""
     withdrawn: Addresses = frozenset()
     """Those among them that get no BGP route."""
+    awaited: Addresses = frozenset()
+    """The addresses that get a BGP route although they may not be served yet."""
     has_current_flows: bool = True
     may_announce: bool = True
     is_isolated: bool = False
@@ -142,7 +145,7 @@ class Decision:
     def is_returning(self) -> bool:
         """Whether its BFD sessions are down or still coming up, so that OVN may take the wrong routers for its own."""
         is_gated = self.tunnels in (Tunnels.CLOSED, Tunnels.GATEWAYS_ONLY) or self.pause == Phase.GATEWAYS.value
-        return self.is_isolated or is_gated
+        return self.is_isolated or is_gated or bool(self.awaited)
 
     @property
     def has_yielded(self) -> bool:
@@ -186,11 +189,12 @@ def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision
         rules=Rules(is_blocked=isolated.blocked, muted=muted, suppressed=frozenset(move.suppressed_s), steered=steered),
         answering=answering,
         withdrawn=move.withdrawn(now_s),
+        awaited=state.awaited.addresses,
         has_current_flows=has_current_flows,
         may_announce=has_current_flows and not is_early and seen.startup is None,
         is_isolated=isolated.is_active,
         probes_peer=state.pair.phase is not pair.Phase.IDLE,
-        has_timers=bool(pause or is_early or move.suppressed_s) or isolated.recovering,
+        has_timers=bool(pause or is_early or move.suppressed_s or state.awaited.addresses) or isolated.recovering,
     )
 
 
@@ -236,6 +240,7 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
         yielding=yielded,
         isolation=isolated,
         muting=_muting(before.muting, seen, isolated, now_s),
+        awaited=_awaited(before.awaited, seen, isolated, now_s),
     )
 
 
@@ -293,6 +298,11 @@ def _muting(before: Muting, seen: Snapshot, isolated: Isolation, now_s: float) -
         by_isolation=isolation.muted(seen.known, steady, before.by_isolation, isolated),
         by_stale_flows=_older_than(isolation.STALE_AFTER_S, stale_since_s, now_s),
     )
+
+
+def _awaited(before: Awaited, seen: Snapshot, isolated: Isolation, now_s: float) -> Awaited:
+    is_shared = isolation.are_all_isolated(seen.sessions or {}, seen.gateways, seen.isolated_peers_s, now_s)
+    return returning.awaited(before, seen.ranks, seen.served, isolated, now_s, is_shared=is_shared)
 
 
 def _older_than(age_s: float, since_s: Mapping[Announcement, float], now_s: float) -> Addresses:

@@ -10,13 +10,16 @@ for which ports it does not outrank it. These messages pass the tunnels before B
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from zlib import crc32
 
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
+from ovenbird.plan.gateway_host.forwarding.isolation import ABSENT_S, Isolation
 
 FILTER_BITS = 2048
 """If two ports share a bit, a gateway may answer for one of them too early, as it does in stock OVN."""
+CLAIM_S = 2.0
+"""How long ovn-controller may take to install a router's flows after the first tunnel has recovered."""
 
 Orders = Mapping[str, Sequence[str]]
 """Gateway port -> its gateways, by descending priority."""
@@ -35,6 +38,29 @@ class Ranks:
     def is_first_anywhere(self) -> bool:
         """Whether it has the highest priority for some router."""
         return not all(self.above.values())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Awaited:
+    """The addresses that no gateway can serve at the moment, and that this one will serve when its tunnels recover.
+
+    They are advertised by BGP in the meantime, so that their routes need not spread again after the outage.
+    """
+
+    addresses: frozenset[Announcement] = frozenset()
+    until_s: float = 0.0
+
+
+def awaited(
+    before: Awaited, ranks: Ranks, served: frozenset[Announcement], state: Isolation, now_s: float, *, is_shared: bool
+) -> Awaited:
+    """Return the awaited addresses. `is_shared` is whether all gateways are isolated."""
+    own = _own(ranks, absent=frozenset())
+    if state.alone_since_s is None:
+        return replace(before, addresses=(before.addresses & own) - served) if now_s < before.until_s else Awaited()
+    # A gateway that was isolated long before the others has lost its routers, but its priorities may not show that.
+    is_same_fault = bool(before.addresses) or now_s - state.alone_since_s < ABSENT_S
+    return Awaited(addresses=own, until_s=now_s + CLAIM_S) if is_shared and is_same_fault else Awaited()
 
 
 def port_filter(sender: str, recipient: str, orders: Orders) -> str:
@@ -76,6 +102,10 @@ def own_addresses(
     peers = {peer for peer in gateways if peer in sessions} - absent
     if not has_sb and any(ranks.granted.get(peer) is None for peer in peers):
         return frozenset()  # that one may have got the routers
+    return _own(ranks, absent)
+
+
+def _own(ranks: Ranks, absent: frozenset[str]) -> frozenset[Announcement]:
     own = frozenset(address for address, above in ranks.above.items() if above <= absent)
     return own.intersection(*(granted for granted in ranks.granted.values() if granted is not None))
 
