@@ -225,6 +225,13 @@ def test_loss_of_the_management_network_is_one_diagnosis_and_no_host_is_down(sta
     assert {conditions.host(name).note for name in names} == {"cut off from the management network"}
 
 
+@pytest.mark.parametrize("contacts", [{}, {"c3": Contact(reach=Reach.NO_ANSWER)}], ids=["not-probed", "probed"])
+def test_central_host_with_a_tunnel_network_is_down_only_if_it_does_not_answer_there_either(contacts):
+    northds = (*healthy().northds[:2], Northd(host="c3", age_s=7.0))
+    snapshot = replace(cut_off((L, F, U), "c3"), contacts=contacts, northds=northds)
+    assert any("c3 is down" in diagnosis.title for diagnosis in diagnoses(snapshot)) == bool(contacts)
+
+
 def test_what_cannot_be_read_is_listed_under_the_database_that_does_not_respond():
     views = (database("nb"), database("sb", (L, A, F)), database("ovenbird"))
     unknown = tuple(replace(one, registered=None) for one in healthy().chassis)

@@ -41,13 +41,13 @@ from ovenbird.controller.hosts.joins import installation_uuids
 from ovenbird.controller.ovn.nb_watch import NbChange
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import NodeRecord as Node
-from ovenbird.model.cluster import Database, Role
+from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects.kinds import ExternalNetwork, Router
 from ovenbird.model.records.clients import read_clients
 from ovenbird.model.records.losses import read_losses
 from ovenbird.model.reports.facts import NORTHD, ActiveControllerReport, ClaimState, NorthdState, State, parse_northd
-from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting, is_silent
+from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, REPORT_VALID_S, is_reporting, is_silent
 from ovenbird.operations.access.certificates import reported_certificates
 from ovenbird.operations.access.clients import client_needs
 from ovenbird.operations.databases.active_backup import with_replicas
@@ -275,8 +275,16 @@ class StatusReporter:
         return {node.name: node for node in self._service.store.nodes() if is_reporting(node.age_s(now_s))}
 
     async def _contacts(self) -> dict[str, Contact]:
-        service, fresh = self._service, self._fresh_nodes(time.time())
-        unresponsive = [host for host in service.cluster.hosts if host.name not in fresh and host.name != service.node]
+        service, now_s = self._service, time.time()
+        ages_s = {name: node.age_s(now_s) for name, node in self._fresh_nodes(now_s).items()}
+
+        def is_missed(host: Host) -> bool:
+            # A central host counts as down after one missed heartbeat, unless it answers on the tunnel network.
+            if host.is_central and host.has_tunnel_network:
+                return not is_reporting(ages_s.get(host.name), HEARTBEAT_DUE_S)
+            return host.name not in ages_s
+
+        unresponsive = [host for host in service.cluster.hosts if is_missed(host) and host.name != service.node]
         return await contact_hosts(service.cluster, sorted(unresponsive, key=lambda host: not host.is_central))
 
     def _problems(self) -> tuple[Problem, ...]:

@@ -61,11 +61,13 @@ def _is_unreachable(snapshot: Snapshot, host: str) -> bool:
 
 def _unreachable_centrals(snapshot: Snapshot) -> list[str]:
     """Return the central hosts whose databases do not respond and whose agents do not report."""
+    # One with a tunnel network may have lost only the management network. That is unknown until it has been probed.
+    undecided = {host.name for host in snapshot.hosts if host.has_tunnel_network} - snapshot.contacts.keys()
     hosts = []
     for northd in snapshot.northds:
         host = northd.host
         states = [member.state for view in snapshot.databases for member in view.members if member.host == host]
         is_heard = host == snapshot.observer or is_reporting(northd.age_s, HEARTBEAT_DUE_S)
-        if states and not is_heard and all(state is MemberState.UNKNOWN for state in states):
+        if states and not is_heard and host not in undecided and all(state is MemberState.UNKNOWN for state in states):
             hosts.append(host)
     return hosts
