@@ -54,13 +54,15 @@ class Wires:
     def plug(self, number: int) -> str:
         """Return a new network namespace for a booting machine: eth0 on the underlay, eth1 on the external network.
 
-        A new namespace ensures that no taps, bridges or rules survive from an earlier boot.
+        A new namespace ensures that no taps, bridges or rules survive from an earlier boot. The MAC addresses do, as
+        those of real NICs: a machine is back within seconds, long before its neighbors' ARP entries expire.
         """
         name = self.unplug(number)
         ip("netns", "add", name)
         for interface, switch in zip(("eth0", "eth1", "eth2"), self._switches, strict=False):
-            end = f"{switch}{number}"
-            ip("link", "add", end, "netns", self._name, "type", "veth", "peer", "name", interface, "netns", name)
+            end, mac = f"{switch}{number}", f"02:00:00:e{interface[-1]}:00:{number:02x}"
+            peer = "peer", "name", interface, "address", mac, "netns", name
+            ip("link", "add", end, "netns", self._name, "type", "veth", *peer)
             ip("-n", self._name, "link", "set", end, "master", switch, "up")
             self._disable_checksum_offload(self._name, end)
             self._disable_checksum_offload(name, interface)
