@@ -123,6 +123,14 @@ def test_separation_ends_immediately_when_the_remaining_gateway_dies() -> None:
     assert not run(separated, hosts, 12.0).partitions
 
 
+def test_only_a_confirmed_death_explains_a_change_of_the_active_gateway() -> None:
+    suspected = PartitionState(suspect_since_s={(G12, PairFault.UNPAIRED): 100.0})
+    assert suspected.fault_between("g1", "g2") is None
+    confirmed = PartitionState(partitions={G12: Partition(why=PairFault.UNPAIRED, lost="g1")})
+    assert confirmed.fault_between("g1", "g2") is PairFault.UNPAIRED
+    assert confirmed.fault_between("g2", "g1") is None
+
+
 def test_dead_gateway_that_is_still_active_in_sb_is_removed() -> None:
     dead = host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)

@@ -76,7 +76,7 @@ class Planner(Protocol):
         """Return the router's highest-priority gateway."""
 
     def between(self, one: str, other: str) -> PairFault | None:
-        """Return the confirmed or suspected fault between two gateways."""
+        """Return the fault that explains why a router went from one gateway to the other."""
 
 
 class GatewayHistory:

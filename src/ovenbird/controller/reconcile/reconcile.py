@@ -141,7 +141,7 @@ class Reconciler:
         return self._scheduler.cause(router, gateway)
 
     def between(self, one: str, other: str) -> PairFault | None:
-        """Return the known or suspected connectivity problem between two gateways."""
+        """Return the fault that explains why a router went from one gateway to the other."""
         return self._gateways.state.pairs.fault_between(one, other)
 
     def first_gateway(self, router: str) -> str:

@@ -108,11 +108,14 @@ class PartitionState:
         return bool(self.suspect_since_s)
 
     def fault_between(self, gateway: str, other: str) -> PairFault | None:
-        """Return the confirmed or suspected fault between two gateways."""
+        """Return the fault that explains why a router went from one gateway to the other.
+
+        A suspected death does not: nothing has been done about it yet, and each pause of a switch looks like one.
+        """
         pair = frozenset((gateway, other))
-        if pair in self.partitions:
-            return self.partitions[pair].why
-        return next((why for suspect, why in self.suspect_since_s if suspect == pair), None)
+        if known := self.partitions.get(pair):
+            return None if known.lost == other else known.why
+        return PairFault.PARTITION if (pair, PairFault.PARTITION) in self.suspect_since_s else None
 
 
 def time_since_majority_s(standby_ages_s: Sequence[float | None]) -> float:
