@@ -61,6 +61,7 @@ def _agents_stopped(site: Site) -> Iterator[None]:
 def _measure(site: Site, event: Event) -> Measurement:
     streams = [stream for stream in site.streams() if not stream.name.startswith(UNMEASURED.get(event.name, ()))]
     windows: list[tuple[int, int]] = []
+    lasts_s = event.lasts_s + (site.lab.spec.cluster().bfd.detect_ms / 1000 if event.outlasts_bfd else 0)
     with Load(site.lab, streams, interval_ms=INTERVAL_MS) as load:
         if silent := load.wait_flowing(timeout_s=FLOWING_S):
             raise Timeout(f"no traffic before the event: {', '.join(silent)}", subject=event.name)
@@ -68,7 +69,7 @@ def _measure(site: Site, event: Event) -> Measurement:
         for _ in range(event.repeats):
             began_ns = time.time_ns()
             with ACTIONS[event.name](site):
-                time.sleep(event.lasts_s)
+                time.sleep(lasts_s)
             time.sleep(event.after_s)
             period_ns = (time.time_ns() - began_ns) // event.periods
             windows += [(began_ns + at * period_ns, began_ns + (at + 1) * period_ns) for at in range(event.periods)]

@@ -26,6 +26,8 @@ class Event:
     name: str
     title: str
     lasts_s: float
+    outlasts_bfd: bool = False
+    """Whether the lab's BFD detection time is added to `lasts_s`. A slow machine has slower timers."""
     after_s: float = 2.0
     """How long the traffic is watched after it has ended."""
     repeats: int = 1
@@ -48,7 +50,7 @@ def _underlay_pause(name: str, title: str) -> Event:
 
 
 def _bfd_loss(name: str, title: str) -> Event:
-    return Event(name=name, title=title, lasts_s=0.8, after_s=4, repeats=PERIODS, uplinks=(BGP,))
+    return Event(name=name, title=title, lasts_s=0.2, outlasts_bfd=True, after_s=4, repeats=PERIODS, uplinks=(BGP,))
 
 
 _EVENTS = (
