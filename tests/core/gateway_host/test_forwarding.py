@@ -148,6 +148,13 @@ def test_gateway_that_was_isolated_long_before_the_others_advertises_nothing():
     assert not gateway.after(3, isolated_peers_s={"g2": gateway.now_s + 3}).awaited
 
 
+def test_demoted_gateway_advertises_nothing_when_the_last_message_of_its_peer_expires():
+    ranks = Ranks(above=dict.fromkeys(OWN, frozenset()), granted={"g2": frozenset()})
+    gateway = Gateway(sessions=DOWN, served=frozenset(), follows_sb=True, ranks=ranks)
+    assert not gateway.after(1, isolated_peers_s={"g2": gateway.now_s + 1}).awaited
+    assert not gateway.after(1, ranks=Ranks(above=ranks.above)).awaited
+
+
 def test_routes_stay_for_as_long_as_all_gateways_are_isolated():
     gateway = isolated_with_the_others()
     for _ in range(10):

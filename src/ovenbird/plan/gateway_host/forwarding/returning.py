@@ -49,6 +49,7 @@ class Awaited:
 
     addresses: frozenset[Announcement] = frozenset()
     until_s: float = 0.0
+    """When they are given up if the tunnels have recovered; 0 outside such an outage."""
 
 
 def awaited(
@@ -58,9 +59,12 @@ def awaited(
     own = _own(ranks, absent=frozenset())
     if state.alone_since_s is None:
         return replace(before, addresses=(before.addresses & own) - served) if now_s < before.until_s else Awaited()
+    if not (is_shared and ranks.above):
+        return Awaited()
+    if before.until_s:  # no address is added later, when the other gateways' last messages have expired
+        return Awaited(addresses=before.addresses & own, until_s=now_s + CLAIM_S)
     # A gateway that was isolated long before the others has lost its routers, but its priorities may not show that.
-    is_same_fault = bool(before.addresses) or now_s - state.alone_since_s < ABSENT_S
-    return Awaited(addresses=own, until_s=now_s + CLAIM_S) if is_shared and is_same_fault else Awaited()
+    return Awaited(addresses=own, until_s=now_s + CLAIM_S) if now_s - state.alone_since_s < ABSENT_S else Awaited()
 
 
 def port_filter(sender: str, recipient: str, orders: Orders) -> str:
