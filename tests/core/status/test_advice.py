@@ -26,12 +26,14 @@ from tests.core.status.health_support import (
 from tests.core.status.pacemaker_support import FINE
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.reports.facts import Withheld
+from ovenbird.model.reports.facts import HostFacts, Withheld
+from ovenbird.model.reports.sections import TunnelsReport
 from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import FailedFencing
 from ovenbird.plan.status.assessment import evaluate_health
-from ovenbird.plan.status.observation import Contact, Northd, Reach, Snapshot
+from ovenbird.plan.status.observation import Contact, Northd, Reach, Report, Snapshot
 from ovenbird.plan.status.reason import HealthStatus
+from ovenbird.plan.status.rules.networks import without_management
 from ovenbird.plan.status.views.advice import MAX_SIMILAR, Diagnosis, advise
 from ovenbird.plan.status.views.conditions import Conditions
 
@@ -230,6 +232,13 @@ def test_central_host_with_a_tunnel_network_is_down_only_if_it_does_not_answer_t
     northds = (*healthy().northds[:2], Northd(host="c3", age_s=7.0))
     snapshot = replace(cut_off((L, F, U), "c3"), contacts=contacts, northds=northds)
     assert any("c3 is down" in diagnosis.title for diagnosis in diagnoses(snapshot)) == bool(contacts)
+
+
+@pytest.mark.parametrize(("reporting", "expected"), [(["n1"], ["g1"]), (["n1", "g1"], [])])
+def test_tunnel_probes_of_other_hosts_count_only_when_they_have_had_time_to_miss_a_host(reporting, expected):
+    report = Report(facts=HostFacts(tunnels=TunnelsReport(silent=())), host_now_s=100.0)
+    contacts, reports = {"g1": Contact(reach=Reach.NO_ANSWER)}, dict.fromkeys(reporting, report)
+    assert without_management(replace(cut_off((L, F, F), "g1"), contacts=contacts, reports=reports)) == expected
 
 
 def test_what_cannot_be_read_is_listed_under_the_database_that_does_not_respond():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from ovenbird.model.cluster import Host
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, is_reporting
 from ovenbird.plan.gateways.snapshot import answers_probes
@@ -18,13 +19,18 @@ MANAGEMENT, TUNNELS = "host.management_network", "host.tunnel_network"
 def without_management(snapshot: Snapshot) -> list[str]:
     """Return the hosts that answer on the tunnel network only."""
     reports = {name: one.facts.tunnels for name, one in snapshot.reports.items() if snapshot.is_store_readable}
+
+    def answers_others(host: Host) -> bool:
+        # While a host's own report is recent, the others may not have missed it yet.
+        return host.is_chassis and host.name not in snapshot.reports and bool(answers_probes(host.name, reports))
+
     return [
         host.name
         for host in snapshot.hosts
         if host.has_tunnel_network
         and (contact := snapshot.contacts.get(host.name))
         and contact.reach is Reach.NO_ANSWER
-        if contact.answers_on_tunnel_network or (host.is_chassis and answers_probes(host.name, reports))
+        if contact.answers_on_tunnel_network or answers_others(host)
     ]
 
 
