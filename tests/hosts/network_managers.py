@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
-from tests.hosts.wires import UNDERLAY, Wires, ip
+from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
 ADDRESS = f"{UNDERLAY}.1"
@@ -191,16 +191,6 @@ class Lease:
     address: str
     client_id: str
     expires_s: int = field(compare=False)
-
-
-class WiresWithFixedMacs(Wires):
-    """Keeps the MAC address of each machine's eth0 across boots, as DHCP requires."""
-
-    def plug(self, number: int) -> str:
-        """Return a new network namespace for a machine that boots."""
-        namespace = super().plug(number)
-        ip("-n", namespace, "link", "set", "eth0", "address", f"02:00:00:00:00:{number:02x}")
-        return namespace
 
 
 class Provider:

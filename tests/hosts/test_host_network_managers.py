@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.network_managers import ADDRESS, LEASE_S, MANAGERS, Lease, Manager, Provider, WiresWithFixedMacs
+from tests.hosts.network_managers import ADDRESS, LEASE_S, MANAGERS, Lease, Manager, Provider
 from tests.hosts.trio import HEALTHY_S
+from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
 from ovenbird.host.host_network.move import UNDERLAY_MOVED
@@ -68,7 +69,7 @@ class Server:
 def server(request: pytest.FixtureRequest, packages: Packages, tmp_path: Path) -> Iterator[Server]:
     """A server that is online, with the package installed."""
     manager, release = MANAGERS[request.param], request.config.getoption("--release")
-    with closing(WiresWithFixedMacs()) as wires, Provider(wires, tmp_path).serving() as provider:
+    with closing(Wires()) as wires, Provider(wires, tmp_path).serving() as provider:
         machine = Machine("h1", 1, manager.root(release), tmp_path / "h1", wires, installed=packages(release))
         try:
             manager.configure(machine)
