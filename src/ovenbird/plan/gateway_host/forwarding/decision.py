@@ -221,7 +221,9 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
     # The survivor of two gateways has no live session either. If it counted as isolated, it would mute the routers
     # that it has to take over.
     is_survivor = paired.phase is pair.Phase.ALONE
-    isolated = _isolation(before.isolation, seen, {} if is_survivor else sessions, yielded, now_s)
+    witnesses = {} if is_survivor else sessions
+    are_all_isolated = isolation.are_all_isolated(witnesses, seen.gateways, seen.isolated_peers_s, now_s)
+    isolated = _isolation(before.isolation, seen, witnesses, yielded, now_s, are_all_isolated=are_all_isolated)
     sessions_before = before.seen.sessions or {}
     lost = {peer for peer, is_up in sessions.items() if is_up is False and sessions_before.get(peer)}
     # A compute host has sessions only with gateways.
@@ -240,7 +242,7 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
         yielding=yielded,
         isolation=isolated,
         muting=_muting(before.muting, seen, isolated, now_s),
-        awaited=_awaited(before.awaited, seen, isolated, now_s),
+        awaited=returning.awaited(before.awaited, seen.ranks, seen.served, isolated, now_s, is_shared=are_all_isolated),
     )
 
 
@@ -272,12 +274,14 @@ def _members_changed_s(before: State, seen: Snapshot, now_s: float) -> float:
     return now_s
 
 
-def _isolation(before: Isolation, seen: Snapshot, sessions: Sessions, yielded: Yield, now_s: float) -> Isolation:
+def _isolation(
+    before: Isolation, seen: Snapshot, sessions: Sessions, yielded: Yield, now_s: float, *, are_all_isolated: bool
+) -> Isolation:
     if seen.southbound is None:  # a compute host, whose addresses no other host takes over
         return Isolation()
     # In both of these cases no other gateway serves the routers, so muting would only prolong the outage.
     is_recalled = yielded.recalled_s is not None and now_s - yielded.recalled_s < isolation.MAX_RECOVERY_S
-    is_shared = is_recalled or isolation.are_all_isolated(sessions, seen.gateways, seen.isolated_peers_s, now_s)
+    is_shared = is_recalled or are_all_isolated
     fresh = seen.southbound.path is Path.MEMBERS
     return isolation.evaluate(sessions, seen.gateways, seen.follows_sb, before, now_s, fresh=fresh, is_shared=is_shared)
 
@@ -298,11 +302,6 @@ def _muting(before: Muting, seen: Snapshot, isolated: Isolation, now_s: float) -
         by_isolation=isolation.muted(seen.known, steady, before.by_isolation, isolated),
         by_stale_flows=_older_than(isolation.STALE_AFTER_S, stale_since_s, now_s),
     )
-
-
-def _awaited(before: Awaited, seen: Snapshot, isolated: Isolation, now_s: float) -> Awaited:
-    is_shared = isolation.are_all_isolated(seen.sessions or {}, seen.gateways, seen.isolated_peers_s, now_s)
-    return returning.awaited(before, seen.ranks, seen.served, isolated, now_s, is_shared=is_shared)
 
 
 def _older_than(age_s: float, since_s: Mapping[Announcement, float], now_s: float) -> Addresses:
