@@ -42,6 +42,7 @@ _NSPAWN = (
     "--as-pid2",
     "--private-network",
     "--capability=all",
+    "--system-call-filter=pidfd_getfd",  # drills enlarge the socket queues of their switches
     "--bind=/dev/net/tun",
     f"--chdir={PLACE}",
 )
