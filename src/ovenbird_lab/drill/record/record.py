@@ -49,6 +49,8 @@ GATEWAY_CLAIMED = "gateway.claimed"
 """subject: the cr- port; data: {"chassis"} ("" for none)."""
 ROUTERS_COUNTED = "routers.counted"
 """data: {"carries": {healthy gateway: number of active routers}}."""
+NOT_RECOVERED = "cluster.not_recovered"
+"""Its text has the reasons that the status gave when the time for the recovery ran out."""
 ARP_ANSWERED = "arp.answered"
 """A different sender answers ARP for an address on the external switch.
 

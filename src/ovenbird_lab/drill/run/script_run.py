@@ -24,6 +24,7 @@ from ovenbird_lab.drill.record.record import (
     FAULT_INJECTED,
     FAULT_VERIFIED,
     GATEWAY_CLAIMED,
+    NOT_RECOVERED,
     ROUTERS_COUNTED,
     Event,
     Window,
@@ -131,18 +132,25 @@ class ScriptRun:
         if self.is_stock and (not stayed or self.drill.returns is Return.HEALTHY):
             await asyncio.sleep(STOCK_RETURN_S)  # stock OVN has no health status
             return None
+        deadline_s = time.monotonic() + self.drill.return_timeout_s
         try:
             async with asyncio.timeout(self.drill.return_timeout_s):
                 if self.drill.returns is Return.GATEWAY:
                     return await self._wait_failback()
-                elif self.drill.returns is Return.HEALTHY:
-                    # The status can be a second old, so first wait until the killed processes are running again.
-                    while not await asyncio.to_thread(lambda: all(fault.is_back() for fault in self.injected)):
-                        await asyncio.sleep(POLL_S)
-                    await wait_until_healthy(self.lab, self.api, self.drill.return_timeout_s)
-        except (TimeoutError, Timeout):
+                # The status can be a second old, so first wait until the killed processes are running again.
+                while self.drill.returns is Return.HEALTHY and not await asyncio.to_thread(self._are_faults_over):
+                    await asyncio.sleep(POLL_S)
+            if self.drill.returns is Return.HEALTHY:
+                await wait_until_healthy(self.lab, self.api, deadline_s - time.monotonic())
+        except TimeoutError:
+            return None
+        except Timeout as error:
+            self.note(NOT_RECOVERED, self.lab.name, f"the cluster is still not healthy: {error.evidence}")
             return None
         return time.time_ns()
+
+    def _are_faults_over(self) -> bool:
+        return all(fault.is_back() for fault in self.injected)
 
     async def _wait_failback(self) -> int:
         """Wait until the router has failed back and is stable, and return the time of the failback.
