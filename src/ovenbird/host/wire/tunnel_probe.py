@@ -12,10 +12,11 @@ import struct
 from collections.abc import Collection, Mapping
 
 from ovenbird.host.wire.openflow import CONTROLLER, Connection, match_cookie
+from ovenbird.host.wire.vlan_beacon import ALL_GROUPS
 
 COOKIE = 0x6F76656E70726F62
 """OVN's own cookies have 32 bits."""
-FLOWS = 2
+FLOWS = 3
 CONTROLLER_ID = 0x6F76
 """Keeps replies away from ovn-controller, which listens as controller 0."""
 _REQUEST, _REPLY, _SOURCE = (bytes.fromhex(f"026f76656e0{last}") for last in "123")
@@ -38,11 +39,14 @@ _MAX_QUEUED_BYTES = 1 << 20
 
 def flows(address: str) -> list[str]:
     """Return the `ovs-ofctl add-flows` lines that install the probe flows on the host with this tunnel endpoint."""
-    match = f"cookie={COOKIE:#x},table=0,priority=65000,tun_id=0,tun_dst={address},dl_type={_ETHERTYPE:#x}"
+    ours = f"cookie={COOKIE:#x},table=0,priority=65000,dl_type={_ETHERTYPE:#x}"
+    match = f"{ours},tun_id=0,tun_dst={address}"
     return [
         f"delete table=0,cookie={COOKIE:#x}/-1",
         f"add {match},dl_dst={_REQUEST.hex(':')},actions=mod_dl_dst:{_REPLY.hex(':')},in_port",
         f"add {match},dl_dst={_REPLY.hex(':')},actions=controller(id={CONTROLLER_ID})",
+        # OVN would flood the uplinks' beacons to every router and workload, which can exceed the resubmit limit.
+        f"add {ours},dl_dst={ALL_GROUPS},actions=drop",
     ]
 
 

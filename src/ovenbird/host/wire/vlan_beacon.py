@@ -19,6 +19,8 @@ ETHERTYPE = 0x88B5
 """Local Experimental EtherType 1 (IEEE 802)."""
 GROUP = bytes.fromhex("036f76626972")
 """A locally administered multicast address."""
+ALL_GROUPS = "03:6f:76:62:69:70/ff:ff:ff:ff:ff:f8"
+"""An OpenFlow match for the multicast addresses of all kinds of beacons."""
 
 
 class BeaconSocket(PacketSocket):

@@ -13,9 +13,9 @@ from ovenbird.plan.diagnosis.topology import Severity, Weakness, warning
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of, has_edge_routers
 from ovenbird.plan.objects.inventory import InventoryView
 
-MAX_WORKLOADS = 250
+MAX_WORKLOADS = 200
 """Of one network on one host."""
-MAX_ROUTERS = 120
+MAX_ROUTERS = 100
 """On one external network."""
 _DOCS = "see `ovenbird docs networks#size-limits`"
 

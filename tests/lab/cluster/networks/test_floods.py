@@ -12,13 +12,21 @@ from tests.lab.guest_events import network_namespace, shell
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
+from ovenbird.host.gateways.forwarding import isolation
+from ovenbird.host.wire import reflection, vlan_beacon
 from ovenbird.plan.diagnosis.datapath_limits import MAX_ROUTERS, MAX_WORKLOADS
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.destructive]
 
+ROUTER_ADVERTISEMENT = bytes.fromhex(
+    "333300000001 020000000001 86dd 6000000000103aff"
+    "fe800000000000000000000000000001 ff020000000000000000000000000001 86003c2f400000000000000000000000"
+)
 TOO_MANY = 440
 ETHERTYPE = 0x88B6
+SPLIT = "controller(userdata=00.00.00.1b"
+"""With this action, ovn-controller 25.03 delivers a flood in several parts, each of which stays below the limit."""
 
 
 def declare(site: Site, objects: list[tuple[str, str, dict]]) -> None:
@@ -72,6 +80,9 @@ def test_guests_of_one_network_on_one_host(lab: Lab) -> None:
 
     start_guests(site, range(MAX_WORKLOADS, TOO_MANY))
     eventually_sync(lambda: floods(site).get("Network/big", "").startswith(f"h1 runs {TOO_MANY} of"), within_s=10)
+    if SPLIT in lab.node("h1").run(["ovs-ofctl", "-O", "OpenFlow15", "dump-flows", "br-int"]).stdout:
+        eventually_sync(lambda: all(broadcast_arrives(site, f"g{n}") for n in (1, TOO_MANY - 1)), within_s=10)
+        return
     eventually_sync(lambda: not broadcast_arrives(site, "g1"), within_s=10)
 
     def is_reported() -> bool:
@@ -103,6 +114,13 @@ def test_routers_on_one_external_network(lab: Lab) -> None:
     def have_learned() -> bool:
         shell(site.outside, f"arping -q -c1 -w0 -U -I eth0 {OUTSIDE} || :")
         return all(ping(site.outside, address) for address in ends)
+
+    # Other hosts send beacons, and the upstream router an advertisement. Both take more steps than an ARP request.
+    with entered(network_namespace(site.outside)), socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
+        sender.bind(("eth0", 0))
+        for group in (vlan_beacon.GROUP, isolation.GROUP, reflection.GROUP):
+            sender.send(vlan_beacon.beacon_frame(group, b"\2\0\0\0\0\1", 0, b""))
+        sender.send(ROUTER_ADVERTISEMENT)
 
     eventually_sync(have_learned, within_s=10)
     assert "resubmit" not in lab.node("h1").logs()["ovs-vswitchd"].read_text()
