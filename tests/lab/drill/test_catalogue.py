@@ -8,17 +8,18 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from tests.lab.labs import Topology
+from tests.lab.labs import Topology, skip_without_loop_devices
 from tests.lab.verdicts import require_pass
 
 from ovenbird_lab.drill.catalogue.all import DRILLS, PACEMAKER
 from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS, ZONES
 from ovenbird_lab.drill.catalogue.members import MEMBERS
-from ovenbird_lab.drill.catalogue.script import Drill, Needs
+from ovenbird_lab.drill.catalogue.script import Drill, Inject, Needs
 from ovenbird_lab.drill.judge.judge import Outcome, judge
 from ovenbird_lab.drill.report.report import folder_name, lab_logs, write_report
 from ovenbird_lab.drill.run import runner
 from ovenbird_lab.drill.run.setup import Setup
+from ovenbird_lab.lab.faults import DiskFull
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.topology import ACTIVE_BACKUP, RAFT
 
@@ -50,6 +51,8 @@ def setup(shared_lab: Lab) -> Iterator[Setup]:
 
 @pytest.mark.parametrize("drill", [case(drill) for drill in DRILLS])
 def test_drill_passes(setup: Setup, drill: Drill) -> None:
+    if any(isinstance(step, Inject) and step.kind == DiskFull.kind for step in drill.steps):
+        skip_without_loop_devices()
     record = asyncio.run(runner.run(setup.lab, drill, progress=print, setup=setup))
     verdict = judge(record, drill.for_record(record).expect)
     print(f"outage {verdict.measurements.outage_ms} ms, of writes {verdict.measurements.write_outage_ms} ms")  # noqa: T201
