@@ -152,6 +152,11 @@ _ROUTING_CASES = """
 """
 """The tests of packets. Those of the control plane do not depend on the datapath."""
 _WORKLOAD_CASES = "test_floods.py test_migration.py test_path_mtu.py physical_machine trunked"
+_TIMED_BOOT = (
+    "tests/lab/drill/test_guarantees.py::test_event_and_return_meet_their_expectation"
+    "[bgp-dedicated-no-databases-power-loss]"
+)
+"""Its outage is a gateway's boot, which measures the CPU. tests/kernel/tests runs it with the exact clock."""
 _LAYOUT = _files("hosts", "production_layout")
 _LAYOUT_RECOVERY = (f"{_LAYOUT[0]}::test_recovery",)
 _IDLE_SHARDS = tuple(
@@ -269,7 +274,7 @@ OTHERS = (
     _kernel("filtering", _files("lab/cluster", _FILTERING)),
     _kernel("routing", _files("lab/cluster", _ROUTING), *_ROUTING_CASES.split()),
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
-    _kernel("bgp", _GUARANTEES, "[bgp-dedicated"),
+    replace(_kernel("bgp", _GUARANTEES, "[bgp-dedicated"), excluded=(_TIMED_BOOT,)),
     *(_kernel(f"ordinary-{placement}", _ORDINARY, f"[bgp-{placement}-") for placement in ordinary.PLACEMENTS),
     _kernel("limits", _EXHAUSTION, "untouched", "limit"),
     _kernel("neighbors", _files("lab/cluster", "gateways/traffic_without_sb"), "neighbors"),
