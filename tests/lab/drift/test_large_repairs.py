@@ -21,6 +21,7 @@ from tests.lab.drift.large_site import (
     balancer,
     router,
 )
+from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.host.drift.openflow import LOG_POLL_S, POLL_S
@@ -111,7 +112,7 @@ def restart_daemons(scene):
 
 
 def be_busy(scene):
-    CpuQuota(lab=scene.lab, node=scene.active, daemon="ovn-controller", percent=2).inject()
+    or_skip(CpuQuota(lab=scene.lab, node=scene.active, daemon="ovn-controller", percent=2)).inject()
     scene.shell("c1", "ovn-nbctl lsp-add large extra -- lsp-set-addresses extra 0a:00:00:00:00:01")
     scene.expect_no_action(WATCH_S)
     heal(scene.lab)
