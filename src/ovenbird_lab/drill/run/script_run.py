@@ -147,7 +147,7 @@ class ScriptRun:
         except Timeout as error:
             self.note(NOT_RECOVERED, self.lab.name, f"the cluster is still not healthy: {error.evidence}")
             return None
-        return time.time_ns()
+        return time.time_ns() if time.monotonic() <= deadline_s else None
 
     def _are_faults_over(self) -> bool:
         return all(fault.is_back() for fault in self.injected)
