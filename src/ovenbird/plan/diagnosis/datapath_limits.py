@@ -41,7 +41,7 @@ def flood_findings(view: InventoryView, places: Mapping[str, str]) -> Iterator[W
         if count > MAX_ROUTERS:
             message = (
                 f"it has {count} gateway ports; with more than {MAX_ROUTERS}, Open vSwitch may drop its broadcasts, so "
-                "that routers miss a new MAC address of the upstream router"
+                "that routers miss the upstream router's IPv6 advertisements, or its new MAC address"
             )
             hint = f"divide the routers among external networks on different VLANs; {_DOCS}"
             yield warning("flood.routers", f"ExternalNetwork/{network}", message, hint)
