@@ -67,6 +67,8 @@ def test_write_number_can_be_recovered_from_nb(number: int) -> None:
         ("2026-11-22T09:24:39.123Z|00012|raft|ERR|bad thing", ("ERR", "raft: bad thing")),
         ("2026-11-22T09:24:39.123Z|00012|util(urcu2)|EMER|assertion", ("EMER", "util(urcu2): assertion")),
         ("2026-11-22T09:24:39.123Z|00012|raft|WARN|it said |ERR| there", None),
+        ("2026-11-22T09:24:39.123Z|00012|stream_ssl|ERR|Dropped 4 log messages in last 3 seconds", None),
+        ("2026-11-22T09:24:39.123Z|00012|stream_ssl|ERR|SSL_accept: other", ("ERR", "stream_ssl: SSL_accept: other")),
         ('{"at": "2026-11-22T09:24:39.123+00:00", "level": "error", "event": "api.bug"}', ("ERR", "api.bug")),
         ('{"at": "2026-11-22T09:24:39.123+00:00", "level": "warning", "event": "nb.unreachable"}', None),
         ("Traceback (most recent call last):", ("ERR", "Traceback (most recent call last):")),

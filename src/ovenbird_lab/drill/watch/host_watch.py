@@ -29,6 +29,8 @@ CLOCK_NS = 60_000_000_000
 _OVS_LINE = re.compile(r"^(\S+)\|\d+\|([^|]*)\|(ERR|EMER)\|(.*)$")
 _ABANDONED_HANDSHAKE = "|stream_ssl|ERR|SSL_accept: unexpected SSL_ERROR_ZERO_RETURN"
 """A client closed its connection during the TLS handshake. Open vSwitch 3.1 logs the same event as a warning."""
+_REPEATED_HANDSHAKES = "|stream_ssl|ERR|Dropped "
+"""The rate limiter's count of such lines. It precedes another line of that limiter, which is judged by itself."""
 _OUR_LEVELS = {"error": "ERR", "critical": "EMER"}
 
 
@@ -44,7 +46,7 @@ class ErrorLine:
 
 def parse_error_line(line: str) -> ErrorLine | None:
     """Parse an error line in OVS format (ovs-vswitchd(8), vlog) or Ovenbird's JSON format; None for other lines."""
-    if line.endswith(_ABANDONED_HANDSHAKE):
+    if line.endswith(_ABANDONED_HANDSHAKE) or _REPEATED_HANDSHAKES in line:
         return None
     if match := _OVS_LINE.match(line):
         return ErrorLine(_unix_ns(match[1]), match[3], f"{match[2]}: {match[4]}")
