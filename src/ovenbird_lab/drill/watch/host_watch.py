@@ -30,7 +30,7 @@ _OVS_LINE = re.compile(r"^(\S+)\|\d+\|([^|]*)\|(ERR|EMER)\|(.*)$")
 _ABANDONED_HANDSHAKE = "|stream_ssl|ERR|SSL_accept: unexpected SSL_ERROR_ZERO_RETURN"
 """A client closed its connection during the TLS handshake. Open vSwitch 3.1 logs the same event as a warning."""
 _REPEATED_HANDSHAKES = "|stream_ssl|ERR|Dropped "
-"""The rate limiter's count of such lines. It precedes another line of that limiter, which is judged by itself."""
+"""The rate limiter's count of such lines. It precedes another line of that limiter, which is judged separately."""
 _OUR_LEVELS = {"error": "ERR", "critical": "EMER"}
 
 
