@@ -30,6 +30,9 @@ from tests.hosts.package_upgrade_support import BEFORE_RELEASE, EARLIER
 from tests.hosts.pair import packages_of
 from tests.hosts.upgrade_support import NEXT
 from tests.interfaces.monitoring.dashboard_support import grafana_types
+from tools import libraries
+from tools.package import PYTHON
+from tools.release import TARGETS
 
 
 def _host(release: str, *further: str) -> object:
@@ -63,7 +66,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
     "package": lambda release: (build(release), root_of(release)),
     "release": lambda _: (
-        build("bookworm"),
+        [libraries.installed(PYTHON[target]) for target in TARGETS],
         root_with_file("trixie", of_commit(BEFORE_RELEASE, "trixie")),
         root_with_downloads("trixie", *containers_support.LXC),
     ),

@@ -18,7 +18,7 @@ from ovenbird_lab.drill.guarantees.table import HOSTS, UPLINKS
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", "curl", *_PACEMAKER)
 MACHINE_PACKAGES = ("debootstrap", "systemd-container")
-HOST_PACKAGES = (*MACHINE_PACKAGES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core", "curl")
+HOST_PACKAGES = (*MACHINE_PACKAGES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core", "curl", "gnupg")
 REFERENCE_OVN = "25.03"
 """The release of Debian 13, which new users install."""
 _CHEAP = ("tests/core/", "tests/ovsdb/", "tests/interfaces/", "tests/daemons/")
