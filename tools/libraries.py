@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from importlib.metadata import Distribution
 from pathlib import Path
 
+import click
 from tools.version import CHECKOUT
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ovenbird-package"
@@ -45,7 +46,12 @@ def installed(python: str) -> Path:
             partial = CACHE / f"{site.name}.partial"
             shutil.rmtree(partial, ignore_errors=True)
             pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
-            subprocess.run([*pip, "--target", partial, "--constraint", _PINS, *options], check=True, timeout=_PIP_S)
+            words = [*pip, "--target", str(partial), "--constraint", str(_PINS), *options]
+            if subprocess.run(words, check=False, timeout=_PIP_S).returncode:
+                raise click.ClickException(
+                    f"pip could not download the libraries for Python {python}; its output is above. Check that it "
+                    "reaches a package index, and that requirements.txt has wheels for that Python"
+                )
             partial.rename(site)
     return site
 
