@@ -58,6 +58,14 @@ def test_traffic_must_flow_if_it_has_a_path_and_the_failover_has_what_it_needs(i
     assert [name for name, path in paths.items() if damage(**impacts).must_flow(path)] == flowing.split()
 
 
+@pytest.mark.parametrize(
+    ("shape", "off", "must_flow"), [("three", "h2", True), ("three", "h2 h3", False), ("pair", "h2", True)]
+)
+def test_gateway_without_a_bfd_peer_serves_routers_only_in_a_pair(shape, off, must_flow):
+    found = Damage(shape=shape).then((host, Impact.OFF) for host in off.split())
+    assert found.must_flow(Path(hosts=frozenset({"h1"}), gateway=True)) == must_flow
+
+
 def test_host_that_was_off_recovers_only_with_the_central_hosts():
     booted = damage(n1=Impact.OFF, **NO_QUORUM).then(NO_QUORUM.items())
     assert not booted.must_flow(EAST_WEST)

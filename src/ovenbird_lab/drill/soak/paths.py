@@ -112,6 +112,7 @@ class Damage:
         if not broken:
             return True
         if broken <= self.hosts(Impact.POWER) and broken | intact == gateways:
-            return bool(intact)
+            # ovn-controller serves no router without a BFD peer. Only the agents of a pair make up for that.
+            return bool(intact) and (self.shape == PAIR or len({*intact, *users}) > 1)
         must_report = {*users, *(broken - self.hosts(Impact.TUNNELS))}
         return bool(intact) and self.has_controller and not must_report & self.hosts(Impact.CONTROL)
