@@ -21,6 +21,7 @@ from ovenbird.host.ipsec.checks import PACKAGES as STRONGSWAN
 RELEASE = "trixie"
 CORE = (
     "tests/ovsdb/test_tls.py::test_abandoned_handshake_does_not_fail_a_drill",
+    "tests/ovsdb/test_tls.py::test_handshake_that_the_server_abandons_does_not_fail_a_drill",
     "tests/daemons/databases/test_central.py",
     "tests/daemons/databases/test_listener_dscp.py",
     "tests/daemons/hosts/test_upgrade_ovn.py",

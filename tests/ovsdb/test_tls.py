@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import socket
+import subprocess
 from dataclasses import replace
 
 import pytest
@@ -54,6 +55,19 @@ async def test_abandoned_handshake_does_not_fail_a_drill(tls_server):
     socket.create_connection((tls_server.host, tls_server.port), timeout=5).close()
     await eventually(lambda: "SSL_accept" in tls_server.log.read_text(), within_s=15)
     assert not list(filter(None, map(parse_error_line, tls_server.log.read_text().splitlines())))
+
+
+def test_handshake_that_the_server_abandons_does_not_fail_a_drill(tmp_path, authority):
+    mine, log = identity(tmp_path / "client", authority, "client"), tmp_path / "client.log"
+    options = ["-p", mine.private_key, "-c", mine.certificate, "-C", mine.ca_certificate, f"--log-file={log}"]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(15)
+        remote = f"ssl:127.0.0.1:{listener.getsockname()[1]}"
+        client = ["ovsdb-client", "--timeout=15", *options, "list-dbs", remote]
+        with subprocess.Popen(client), listener.accept()[0] as connection:
+            connection.recv(1 << 16)  # an unread Client Hello would cause a reset instead
+    assert "SSL_connect" in log.read_text()
+    assert not list(filter(None, map(parse_error_line, log.read_text().splitlines())))
 
 
 async def test_untrusted_certificates_are_rejected_on_either_side(tls_server, tmp_path, authority):

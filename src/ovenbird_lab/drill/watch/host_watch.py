@@ -27,8 +27,8 @@ MAX_READ_BYTES = 4 << 20
 CLOCK_NS = 60_000_000_000
 """A line's timestamp is trusted only within this distance of our clock, because a drill may shift a daemon's clock."""
 _OVS_LINE = re.compile(r"^(\S+)\|\d+\|([^|]*)\|(ERR|EMER)\|(.*)$")
-_ABANDONED_HANDSHAKE = "|stream_ssl|ERR|SSL_accept: unexpected SSL_ERROR_ZERO_RETURN"
-"""A client closed its connection during the TLS handshake. Open vSwitch 3.1 logs the same event as a warning."""
+_ABANDONED_HANDSHAKE = re.compile(r"\|stream_ssl\|ERR\|SSL_(accept|connect): unexpected SSL_ERROR_ZERO_RETURN$")
+"""The peer closed its connection during the TLS handshake. Open vSwitch 3.1 logs the same event as a warning."""
 _REPEATED_HANDSHAKES = "|stream_ssl|ERR|Dropped "
 """The rate limiter's count of such lines. It precedes another line of that limiter, which is judged separately."""
 _OUR_LEVELS = {"error": "ERR", "critical": "EMER"}
@@ -46,7 +46,7 @@ class ErrorLine:
 
 def parse_error_line(line: str) -> ErrorLine | None:
     """Parse an error line in OVS format (ovs-vswitchd(8), vlog) or Ovenbird's JSON format; None for other lines."""
-    if line.endswith(_ABANDONED_HANDSHAKE) or _REPEATED_HANDSHAKES in line:
+    if _ABANDONED_HANDSHAKE.search(line) or _REPEATED_HANDSHAKES in line:
         return None
     if match := _OVS_LINE.match(line):
         return ErrorLine(_unix_ns(match[1]), match[3], f"{match[2]}: {match[4]}")
