@@ -78,11 +78,22 @@ def test_replica_in_sync_until_the_failure_is_promoted():
     ("revisions", "promoted"),
     [
         ({"h1": (7, 30), "h2": (7, 31)}, "h2"),
+        ({"h1": (2, 5), "h2": (7, 31)}, "h2"),
+        ({"h1": (6, 31), "h2": (7, 31)}, "h2"),
+        ({"h1": (0, 5), "h2": (7, 31)}, "h2"),
         ({"h1": (7, 30), "h2": (7, 30)}, "h1"),
         ({"h1": (7, 30), "h2": (6, 99)}, "h1"),
         ({"h2": (7, 31)}, "h1"),
     ],
-    ids=["reverted", "equal", "former-term", "older-version"],
+    ids=[
+        "reverted",
+        "to-a-former-term",
+        "to-the-same-revision",
+        "to-before-its-sync",
+        "equal",
+        "former-term",
+        "older-version",
+    ],
 )
 def test_successor_is_promoted_only_if_it_is_ahead_of_the_last_active_host(revisions, promoted):
     views = (seen_by("h1", "7 h1 h1", h2="- 7 h1 h1 h2"), seen_by("h2", "7 h1 h1 h2", h1="- 7 h1 h1"))

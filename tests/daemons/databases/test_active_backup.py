@@ -26,6 +26,7 @@ from ovenbird.model.reports.facts import MEMBER
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.pacemaker.promotion import ReplicaStatus, Term, read_term
 from ovenbird.process.agent_state import repair_pause
+from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.schemas import SCHEMAS, packaged_schema
@@ -241,6 +242,18 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 4
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
+
+
+async def test_host_whose_snapshot_is_from_before_its_first_sync_does_not_resume(hosts: list[Machine]) -> None:
+    first, second = hosts
+    await second.start()
+    for one in hosts:
+        await one.stop_agent()
+    await first.peers.publish_idle_revision((9, 262))
+    await first.peers.publish(ReplicaStatus(term=read_term("9 h2 h1 h2")))
+    second.boot()
+    await eventually(lambda: "was reverted" in read_or_empty(second.layout.databases_held), within_s=10)
+    assert second.score() is None
 
 
 async def test_old_active_keeps_its_data_if_it_learns_of_a_later_term_while_no_host_is_active(

@@ -26,10 +26,11 @@ from ovenbird.central.active_backup.promotion import LEASE_S, SCORE, STANDING
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.install.system_setup import OCF_AGENT
+from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.plan.pacemaker.resources import ADDRESS, DATABASES
-from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop
+from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop, snapshot
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, start_agent
 
@@ -309,6 +310,27 @@ def test_one_host_stays_active_after_a_split_brain_and_the_other_replicates_it(l
     kept = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
     records = [host.path("/var/lib/ovenbird/term") for host in hosts]
     eventually_sync(lambda: all(one.read_text().split()[1:] == [kept, *lab.nodes] for one in records), within_s=20)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_active_host_reverted_to_an_earlier_term_does_not_overwrite_the_standby(lab: Lab, tmp_path: Path) -> None:
+    standby = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
+    (reverted,) = (node for node in lab.nodes.values() if node is not standby)
+    snapshot.take(lab, reverted.name, tmp_path / "disk")
+    eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
+    lab.power_off(standby.name)
+    network = "{kind: Network, name: late, spec: {cidr: 10.7.0.0/24}}"
+    eventually_sync(lambda: reverted.run(["ovenbird", "apply", "-f", "-"], stdin=network).ok, within_s=30, every_s=1)
+    lab.power_on(standby.name)
+    eventually_sync(lambda: active(lab) == reverted.name, within_s=60, every_s=1)
+    replica = standby.path(str(Layout().database_file(Database.OVENBIRD)))
+    eventually_sync(lambda: "10.7.0.0/24" in replica.read_text(), within_s=10)
+
+    lab.power_off(standby.name)
+    snapshot.boot(lab, reverted.name, tmp_path / "disk")
+    lab.power_on(standby.name)
+    assert eventually_sync(lambda: active(lab), within_s=90, every_s=1) == standby.name
+    assert reverted.run(["ovenbird", "get", "network", "late"]).ok
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))

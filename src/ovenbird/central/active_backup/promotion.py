@@ -55,7 +55,7 @@ LEASE_S = 4
 STANDING = "ovenbird-standing"
 TAKEN_OVER = "ovenbird-taken-over"
 IDLE_REVISION = "ovenbird-idle-revision"
-"""The term and the revision of a replica that was in sync, while no host is active."""
+"""The term and the revision of a replica, while no host is active. The term is 0 if the replica was not in sync."""
 REACH = "ovenbird-management"
 SCORE = "master-ovenbird-databases"
 """The attribute in which crm_master(8) stores the resource's promotion score."""
@@ -247,9 +247,10 @@ class Promotion:
         """Publish this replica's revision when the last active host is gone, and withdraw it when a host is active."""
         if is_idle is not self._is_idle:
             pair = None
-            if is_idle and self._host in record.successors:
+            if is_idle:
+                number = record.number if self._host in record.successors else 0
                 with suppress(OvenbirdError):  # a failover must not depend on it
-                    pair = record.number, await _revision_in(self._layout.database_file(Database.OVENBIRD))
+                    pair = number, await _revision_in(self._layout.database_file(Database.OVENBIRD))
             await self._peers.publish_idle_revision(pair)
             self._is_idle = is_idle
 

@@ -219,10 +219,13 @@ def _updated_record(seen: PromotionState) -> Term:
 
 
 def _ahead_of_last_active(record: Term, revisions: Mapping[str, tuple[int, int]]) -> str:
-    """Return the host with the latest changes of a term if the term's active host lacks them, or ""."""
-    of_term = {host: revision for host, (number, revision) in sorted(revisions.items()) if number == record.number}
-    newest = max(of_term, key=of_term.__getitem__, default="")
-    return newest if record.active in of_term and of_term[newest] > of_term[record.active] else ""
+    """Return the host with the latest changes of a term if the term's active host lacks them, or "".
+
+    That host's snapshot may be from the same term or from an earlier one.
+    """
+    of_term = [host for host, (number, _) in sorted(revisions.items()) if number == record.number]
+    newest = max(of_term, key=revisions.__getitem__, default="")
+    return newest if newest and record.active in revisions and revisions[newest] > revisions[record.active] else ""
 
 
 def _promotion_blocker(
