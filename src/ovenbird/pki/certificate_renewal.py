@@ -179,9 +179,12 @@ def is_certified(layout: Layout, client: JoinClient, *, replace_ca: bool = False
     if own != token.host:
         hint = f"run `ovenbird host add {own}` on a central host to get a token for it. Otherwise, {REJOIN_HINT}"
         raise UserError(f"the token is for {token.host}, but this host is {own}", code="another_host", hint=hint)
+    if has_other_ca and replace_ca:
+        client.verify_cluster()  # an outdated token or an unreachable cluster must not look like a repair
+        return False
     if is_usable and not (has_other_ca and _is_valid(client)):
         return True
-    if has_other_ca and not replace_ca:
+    if has_other_ca:
         message = f"{own} does not trust the current CA of cluster {token.cluster}"
         hint = (
             f"if `ovenbird get hosts` on a central host still lists {own}, for example after restoring a "

@@ -10,7 +10,7 @@ import http.client
 import json
 import ssl
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ovenbird.model import lenient_json
@@ -28,8 +28,8 @@ WITNESS_S = 300.0
 RESTART_S = 10.0
 """How long a request is repeated. Central hosts restart their agents, and so this endpoint, when another host joins."""
 RETRY_S = 0.2
-_TRY_NEXT_CODES = ("no_authority", "not_found")
-"""Errors from a host that has no CA key yet or runs an older version; another host may succeed."""
+_TRY_NEXT_CODES = ("no_authority", "not_found", "another_cluster")
+"""Errors of a host that has no CA key yet, runs an older version or has missed a CA rotation; another may succeed."""
 
 
 def clock_problem(time_s: float) -> Problem | None:
@@ -51,18 +51,24 @@ class JoinClient:
         self._context.verify_mode = ssl.CERT_NONE
 
     def verify_cluster(self) -> dict[str, Any]:
-        """Return the cluster's public information. Raises UserError if its CA does not match the token."""
-        greeting = self._request("GET", "/v1/authority", None)
+        """Return the cluster's public information. Raises UserError if no central host has the token's CA."""
+        return retry(self._greet, Unavailable, RESTART_S, RETRY_S)
+
+    def _greet(self) -> dict[str, Any]:
+        cluster, doors = self.token.cluster, self.token.doors
+        return request_central(cluster, doors, self._context, "GET", "/v1/authority", None, check=self._trust)
+
+    def _trust(self, greeting: Mapping[str, Any]) -> None:
         certificate = pinned_certificates(str(greeting.get("certificate", "")), [self.token.authority])
         if not certificate:
             raise UserError(
-                f"the hosts at {', '.join(self.token.doors)} do not have the CA that this token was issued for",
+                "the central hosts that respond do not have the CA that this token was issued for",
                 code="another_cluster",
                 subject=self.token.cluster,
+                evidence=f"the token names {', '.join(self.token.doors)}",
                 hint=f"run `ovenbird host add {self.token.host}` on a central host to get a new token",
             )
         self._context = ssl.create_default_context(cadata=certificate)
-        return greeting
 
     def peers(self) -> list[Peer]:
         """Return the chassis that this host's tunnels must reach."""
@@ -128,14 +134,20 @@ def request_central(
     body: Any,
     *,
     timeout_s: float = RESPONSE_TIMEOUT_S,
+    check: Callable[[Mapping[str, Any]], None] = lambda _: None,
 ) -> dict[str, Any]:
-    """Return the response of the first central host that gives one. Raises its error, or Unavailable."""
+    """Return the response of the first central host that gives one. Raises its error, or Unavailable.
+
+    An error that `check` raises for a response counts as that host's.
+    """
     failures, refusals = [], []
     for address in addresses:
         connection = http.client.HTTPSConnection(address, JOIN_PORT, timeout=timeout_s, context=context)
         try:
             connection.request(method, path, None if body is None else json.dumps(body))
-            return read_response(connection.getresponse().read())
+            response = read_response(connection.getresponse().read())
+            check(response)
+            return response
         except (OSError, http.client.HTTPException, ValueError) as error:
             failures.append(f"{address}: {error}")
         except OvenbirdError as error:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
+import socket
 from pathlib import Path
 
 import pytest
 from tests.interfaces.joining import serve_greeting, write_keys
 from tests.waiting import eventually
 
-from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.cluster import JOIN_PORT
+from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.pki.ca import CertificateAuthority, fingerprint
 from ovenbird.pki.certificate_renewal import is_certified
@@ -27,40 +30,67 @@ def host(root: Path, name: str, authority: CertificateAuthority) -> Layout:
     return layout
 
 
-async def test_token_is_used_only_if_the_certificate_is_unusable(tmp_path: Path) -> None:
-    address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1"
-    now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
-    keys = write_keys(tmp_path / "central", now, "c1", address)
-    write_cas(keys, now)
+@contextlib.asynccontextmanager
+async def central_host(directory: Path, authority: CertificateAuthority):
+    """Serve the join endpoint with this CA, and yield its address."""
+    address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.{random.randint(1, 250)}"
+    keys = write_keys(directory, authority, directory.name, address)
+    write_cas(keys, authority)
+
+    def is_listening() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((address, JOIN_PORT)) == 0
+
     serving = asyncio.create_task(serve_greeting(address, keys))
+    try:
+        await eventually(is_listening, within_s=10)
+        yield address
+    finally:
+        serving.cancel()
+        await asyncio.gather(serving, return_exceptions=True)
 
-    def join_client(authority: CertificateAuthority, invited: str = "h2") -> JoinClient:
-        words = {"cluster": "blue", "host": invited, "doors": (address,), "secret": "s"}
-        return JoinClient(Token(authority=fingerprint(authority.certificate), **words))
 
-    async def answers() -> bool:
-        try:
-            return bool(await asyncio.to_thread(join_client(now).verify_cluster))
-        except OvenbirdError:
-            return False
+def client_of(authority: CertificateAuthority, *doors: str, invited: str = "h2") -> JoinClient:
+    words = {"cluster": "blue", "host": invited, "doors": doors, "secret": "s"}
+    return JoinClient(Token(authority=fingerprint(authority.certificate), **words))
 
-    async def certified(layout: Layout, asked: JoinClient) -> bool:
-        return await asyncio.to_thread(is_certified, layout, asked)
 
-    await eventually(answers, within_s=10)
+async def certified(layout: Layout, asked: JoinClient, *, replace_ca: bool = False) -> bool:
+    return await asyncio.to_thread(is_certified, layout, asked, replace_ca=replace_ca)
+
+
+async def test_token_is_used_only_if_the_certificate_is_unusable(tmp_path: Path) -> None:
+    now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
     current, outdated = host(tmp_path / "current", "h2", now), host(tmp_path / "outdated", "h2", before)
-    assert await certified(current, join_client(now))
-    assert await certified(current, join_client(before)), (
-        "a token from before the CA rotation must not invalidate the host"
-    )
-    with pytest.raises(Refused, match="h2 does not trust the current CA of cluster blue") as caught:
-        await certified(outdated, join_client(now))
-    assert "ovenbird host reset" in caught.value.hint
-    with pytest.raises(UserError, match="the token is for h3, but this host is h2"):
-        await certified(current, join_client(now, "h3"))
-    (current.keys / "host.pem").unlink()
-    assert not await certified(current, join_client(now))
-    with pytest.raises(UserError, match="the token is for h3, but this host is h2"):
-        await certified(current, join_client(now, "h3"))
-    serving.cancel()
-    await asyncio.gather(serving, return_exceptions=True)
+    async with central_host(tmp_path / "c1", now) as address:
+        assert await certified(current, client_of(now, address))
+        assert await certified(current, client_of(before, address)), (
+            "a token from before the CA rotation must not invalidate the host"
+        )
+        with pytest.raises(Refused, match="h2 does not trust the current CA of cluster blue") as caught:
+            await certified(outdated, client_of(now, address))
+        assert "ovenbird host reset" in caught.value.hint
+        with pytest.raises(UserError, match="the token is for h3, but this host is h2"):
+            await certified(current, client_of(now, address, invited="h3"))
+        (current.keys / "host.pem").unlink()
+        assert not await certified(current, client_of(now, address))
+        with pytest.raises(UserError, match="the token is for h3, but this host is h2"):
+            await certified(current, client_of(now, address, invited="h3"))
+
+
+async def test_ca_is_replaced_although_the_first_central_host_has_the_former_one(tmp_path: Path) -> None:
+    """That host can be the one that joins."""
+    now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
+    outdated = host(tmp_path / "outdated", "h2", before)
+    async with central_host(tmp_path / "h2", before) as first, central_host(tmp_path / "h3", now) as second:
+        with pytest.raises(Refused, match="does not trust the current CA"):
+            await certified(outdated, client_of(now, first, second))
+        assert not await certified(outdated, client_of(now, first, second), replace_ca=True)
+
+
+async def test_replacing_the_ca_with_an_outdated_token_is_an_error(tmp_path: Path) -> None:
+    first, second, now = (CertificateAuthority.new("blue") for _ in range(3))
+    async with central_host(tmp_path / "c1", now) as address:
+        with pytest.raises(UserError) as caught:
+            await certified(host(tmp_path / "outdated", "h2", first), client_of(second, address), replace_ca=True)
+    assert caught.value.code == "another_cluster"
