@@ -159,9 +159,10 @@ def request_central(
             connection.close()
     if refusals and len(refusals) == len(addresses):
         raise refusals[-1]
+    reach = f"check that this host can reach them on TCP port {JOIN_PORT}, then run the command again"
     raise Unavailable(
         f"no central host of cluster {cluster} could serve the request",
         subject=cluster,
         evidence="; ".join(failures),
-        hint=f"check that this host can reach them on TCP port {JOIN_PORT}, then run the command again",
+        hint="; or ".join(dict.fromkeys([*(one.hint for one in refusals if one.hint), reach])),
     )

@@ -13,8 +13,9 @@ from tests.interfaces.joining import serve_greeting, write_keys
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import JOIN_PORT
-from ovenbird.model.errors import Refused, UserError
+from ovenbird.model.errors import Refused, Unavailable, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.pki import join_client
 from ovenbird.pki.ca import CertificateAuthority, fingerprint
 from ovenbird.pki.certificate_renewal import is_certified
 from ovenbird.pki.join_client import JoinClient
@@ -94,3 +95,12 @@ async def test_replacing_the_ca_with_an_outdated_token_is_an_error(tmp_path: Pat
         with pytest.raises(UserError) as caught:
             await certified(host(tmp_path / "outdated", "h2", first), client_of(second, address), replace_ca=True)
     assert caught.value.code == "another_cluster"
+
+
+async def test_outdated_token_is_named_while_another_central_host_is_down(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(join_client, "RESTART_S", 0)
+    now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
+    async with central_host(tmp_path / "c1", now) as address:
+        with pytest.raises(Unavailable) as caught:
+            await asyncio.to_thread(client_of(before, address, "127.251.0.1").verify_cluster)
+    assert "ovenbird host add h2" in caught.value.hint
