@@ -102,6 +102,14 @@ def test_successor_is_promoted_only_if_it_is_ahead_of_the_last_active_host(revis
     assert promoted in decisions[promoted].status.term.successors, "the OCF agent promotes no other host"
 
 
+def test_reverted_host_that_was_promoted_alone_steps_down_and_is_not_replicated():
+    reverted = decide_promotion(
+        replace(seen_by("h1", "3 h1 h1", h2="- 7 h1 h1 h2"), is_active=True), was_successor=False
+    )
+    standby = decide_promotion(seen_by("h2", "7 h1 h1 h2", h1="acts 3 h1 h1"), was_successor=False)
+    assert (reverted.score, str(reverted.status), standby.follow) == (None, "acts 3 h1 h1", 0)
+
+
 def test_new_databases_have_no_active_host():
     assert promotion_score(seen_by("h1", "")) == (None, "no host has ever been active")
 

@@ -313,12 +313,22 @@ def test_one_host_stays_active_after_a_split_brain_and_the_other_replicates_it(l
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
-def test_active_host_reverted_to_an_earlier_term_does_not_overwrite_the_standby(lab: Lab, tmp_path: Path) -> None:
+@pytest.mark.parametrize("starts_alone", [False, True])
+def test_active_host_reverted_to_an_earlier_term_does_not_overwrite_the_standby(lab, tmp_path, starts_alone):
     standby = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
     (reverted,) = (node for node in lab.nodes.values() if node is not standby)
+    if starts_alone:  # its snapshot is then from a term without a successor
+        lab.power_off(standby.name)
+        record = reverted.path("/var/lib/ovenbird/term")
+        eventually_sync(lambda: record.read_text().split()[1:] == [reverted.name] * 2, within_s=60)
     snapshot.take(lab, reverted.name, tmp_path / "disk")
-    eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
-    lab.power_off(standby.name)
+    for _ in range(2 * starts_alone):  # each boot starts a term
+        lab.power_off(reverted.name)
+        lab.power_on(reverted.name)
+        eventually_sync(Host(reverted).path(ACTIVE).exists, within_s=60)
+    if not starts_alone:
+        eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
+        lab.power_off(standby.name)
     network = "{kind: Network, name: late, spec: {cidr: 10.7.0.0/24}}"
     eventually_sync(lambda: reverted.run(["ovenbird", "apply", "-f", "-"], stdin=network).ok, within_s=30, every_s=1)
     lab.power_on(standby.name)
@@ -328,8 +338,9 @@ def test_active_host_reverted_to_an_earlier_term_does_not_overwrite_the_standby(
 
     lab.power_off(standby.name)
     snapshot.boot(lab, reverted.name, tmp_path / "disk")
+    eventually_sync(lambda: Host(reverted).path(ACTIVE).exists() == starts_alone, within_s=60)
     lab.power_on(standby.name)
-    assert eventually_sync(lambda: active(lab), within_s=90, every_s=1) == standby.name
+    eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
     assert reverted.run(["ovenbird", "get", "network", "late"]).ok
 
 

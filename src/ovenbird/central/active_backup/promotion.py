@@ -248,9 +248,10 @@ class Promotion:
         if is_idle is not self._is_idle:
             pair = None
             if is_idle:
-                number = record.number if self._host in record.successors else 0
-                with suppress(OvenbirdError):  # a failover must not depend on it
-                    pair = number, await _revision_in(self._layout.database_file(Database.OVENBIRD))
+                revision = 0
+                with suppress(OvenbirdError):  # a failover must not depend on it, and the terms can still be compared
+                    revision = await _revision_in(self._layout.database_file(Database.OVENBIRD))
+                pair = record.number if self._host in record.successors else 0, revision
             await self._peers.publish_idle_revision(pair)
             self._is_idle = is_idle
 

@@ -144,15 +144,17 @@ def better_connected(host: str, reach: Mapping[str, int], promotable: Collection
 
 def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
     if seen.is_active:
-        return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
+        return _while_active(seen)
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
     if strangers := sorted(host for host in seen.undeclared if seen.others[host].is_active):
         why = f"{strangers[0]} is active, but is not a central host in this host's configuration"
         undeclared = PromotionBlocker(why=why, is_active_undeclared=True)
         return PromotionDecision(status=ReplicaStatus(term=seen.record), blocker=undeclared)
-    follow = max((one.term.number for one in seen.others.values() if one.is_active), default=0)
-    in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
-    is_successor = in_sync or (was_successor and not follow and seen.has_majority)
+    # An active host with an earlier term either starts a later one or steps down. Its data must not replace newer data.
+    active_terms = {one.term.number for one in seen.others.values() if one.is_active}
+    follow = record.number if record.number in active_terms else 0
+    in_sync = bool(follow) and follow == seen.followed and seen.replicates
+    is_successor = in_sync or (was_successor and not active_terms and seen.has_majority)
     blocker = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
     if ahead := _ahead_of_last_active(record, seen.revisions):
         why = f"{ahead} has newer data than {record.active}, whose disk was reverted"
@@ -161,6 +163,15 @@ def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
     standing = ReplicaStatus(term=record, in_sync=in_sync)
     score = None if blocker else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
     return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, blocker=blocker)
+
+
+def _while_active(seen: PromotionState) -> PromotionDecision:
+    """Step down if another host knows a later term of this one: it was promoted alone after its disk was reverted."""
+    latest = latest_term({host: one for host, one in seen.others.items() if host not in seen.undeclared})
+    if latest.active == seen.host and latest.number > seen.record.number:
+        blocker = PromotionBlocker(why=f"its disk was reverted from term {latest.number} to an earlier one")
+        return PromotionDecision(status=ReplicaStatus(term=seen.record, is_active=True), blocker=blocker)
+    return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
 
 
 def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
