@@ -38,6 +38,12 @@ from ovenbird.pki.tokens import Token, read_token
 from ovenbird.plan.objects.rows import row_uuid
 
 
+def serves_joins(address: str) -> bool:
+    with contextlib.suppress(ConnectionRefusedError), socket.create_connection((address, JOIN_PORT), 10):
+        return True
+    return False
+
+
 class Site:
     """A cluster with one central host, c1, that serves the join endpoints."""
 
@@ -49,9 +55,7 @@ class Site:
         self._numbers = itertools.count(1)
 
     def is_listening(self) -> bool:
-        with contextlib.suppress(ConnectionRefusedError), socket.create_connection((self.address, JOIN_PORT), 10):
-            return True
-        return False
+        return serves_joins(self.address)
 
     def new_host(self, name: str = "") -> NewHost:
         """Return a machine with an empty disk and a unique name and address."""

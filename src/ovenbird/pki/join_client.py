@@ -30,6 +30,7 @@ RESTART_S = 10.0
 RETRY_S = 0.2
 _TRY_NEXT_CODES = ("no_authority", "not_found", "another_cluster")
 """Errors of a host that has no CA key yet, runs an older version or has missed a CA rotation; another may succeed."""
+_Check = Callable[[Mapping[str, Any]], None]
 
 
 def clock_problem(time_s: float) -> Problem | None:
@@ -52,11 +53,7 @@ class JoinClient:
 
     def verify_cluster(self) -> dict[str, Any]:
         """Return the cluster's public information. Raises UserError if no central host has the token's CA."""
-        return retry(self._greet, Unavailable, RESTART_S, RETRY_S)
-
-    def _greet(self) -> dict[str, Any]:
-        cluster, doors = self.token.cluster, self.token.doors
-        return request_central(cluster, doors, self._context, "GET", "/v1/authority", None, check=self._trust)
+        return self._request("GET", "/v1/authority", None, self._trust)
 
     def _trust(self, greeting: Mapping[str, Any]) -> None:
         certificate = pinned_certificates(str(greeting.get("certificate", "")), [self.token.authority])
@@ -100,15 +97,17 @@ class JoinClient:
             "POST", "/v1/witness", {**own, "clients": dict(clients), "certificate": certificate}, WITNESS_S
         )
 
-    def _request(self, method: str, path: str, body: Any) -> dict[str, Any]:
+    def _request(self, method: str, path: str, body: Any, check: _Check | None = None) -> dict[str, Any]:
         """Send a request that is safe to repeat, until a central host serves it or `RESTART_S` have passed."""
         return retry(
-            lambda: self._request_once(method, path, body, RESPONSE_TIMEOUT_S), Unavailable, RESTART_S, RETRY_S
+            lambda: self._request_once(method, path, body, RESPONSE_TIMEOUT_S, check), Unavailable, RESTART_S, RETRY_S
         )
 
-    def _request_once(self, method: str, path: str, body: Any, timeout_s: float) -> dict[str, Any]:
+    def _request_once(
+        self, method: str, path: str, body: Any, timeout_s: float, check: _Check | None = None
+    ) -> dict[str, Any]:
         return request_central(
-            self.token.cluster, self.token.doors, self._context, method, path, body, timeout_s=timeout_s
+            self.token.cluster, self.token.doors, self._context, method, path, body, timeout_s=timeout_s, check=check
         )
 
 
@@ -134,7 +133,7 @@ def request_central(
     body: Any,
     *,
     timeout_s: float = RESPONSE_TIMEOUT_S,
-    check: Callable[[Mapping[str, Any]], None] = lambda _: None,
+    check: _Check | None = None,
 ) -> dict[str, Any]:
     """Return the response of the first central host that gives one. Raises its error, or Unavailable.
 
@@ -146,7 +145,8 @@ def request_central(
         try:
             connection.request(method, path, None if body is None else json.dumps(body))
             response = read_response(connection.getresponse().read())
-            check(response)
+            if check:
+                check(response)
             return response
         except (OSError, http.client.HTTPException, ValueError) as error:
             failures.append(f"{address}: {error}")

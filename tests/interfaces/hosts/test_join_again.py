@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import socket
 from pathlib import Path
 
 import pytest
-from tests.interfaces.joining import serve_greeting, write_keys
+from tests.interfaces.joining import serve_greeting, serves_joins, write_keys
 from tests.waiting import eventually
 
-from ovenbird.model.cluster import JOIN_PORT
 from ovenbird.model.errors import Refused, Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.pki import join_client
@@ -37,14 +35,9 @@ async def central_host(directory: Path, authority: CertificateAuthority):
     address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.{random.randint(1, 250)}"
     keys = write_keys(directory, authority, directory.name, address)
     write_cas(keys, authority)
-
-    def is_listening() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex((address, JOIN_PORT)) == 0
-
     serving = asyncio.create_task(serve_greeting(address, keys))
     try:
-        await eventually(is_listening, within_s=10)
+        await eventually(lambda: serves_joins(address), within_s=10)
         yield address
     finally:
         serving.cancel()
