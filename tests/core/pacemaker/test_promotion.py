@@ -15,6 +15,7 @@ from ovenbird.plan.pacemaker.promotion import (
     ReplicaStatus,
     Term,
     decide_promotion,
+    first_missing_revision,
     force_promotion,
     read_replica_status,
     read_term,
@@ -108,6 +109,29 @@ def test_reverted_host_that_was_promoted_alone_steps_down_and_is_not_replicated(
     )
     standby = decide_promotion(seen_by("h2", "7 h1 h1 h2", h1="acts 3 h1 h1"), was_successor=False)
     assert (reverted.score, str(reverted.status), standby.follow) == (None, "acts 3 h1 h1", 0)
+
+
+@pytest.mark.parametrize("revisions", [{}, {"h1": (4, 10)}, {"h2": (7, 50)}])
+def test_reverted_host_does_not_resume_before_both_revisions_are_published(revisions):
+    demoted = replace(seen_by("h1", "4 h1 h1", h2="- 7 h1 h1 h2"), revisions=revisions)
+    step = decide_promotion(demoted, was_successor=False)
+    assert (step.score, step.status.term) == (None, demoted.record)
+
+
+@pytest.mark.parametrize(
+    ("active", "missing"),
+    [
+        ({4: "d", 5: "e", 6: "f"}, None),
+        ({5: "e", 6: "f", 7: "g"}, None),
+        ({8: "h"}, None),
+        ({3: "c", 4: "d"}, 5),
+        ({4: "d", 5: "x", 6: "y", 7: "z"}, 5),
+        ({}, 4),
+    ],
+    ids=["equal", "ahead", "expired", "reverted", "reverted-and-changed", "empty"],
+)
+def test_first_revision_that_the_active_database_lacks(active, missing):
+    assert first_missing_revision({4: "d", 5: "e", 6: "f"}, active) == missing
 
 
 def test_new_databases_have_no_active_host():

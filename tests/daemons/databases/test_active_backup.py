@@ -138,6 +138,9 @@ class Machine:
                 part.result()
         return self._room.scores.get(self.name)
 
+    def is_known_as_active(self) -> bool:
+        return self._room.there[self.name].is_active
+
     async def switches(self) -> int:
         """Count the switches in this host's copy of NB."""
         return await count(f"unix:{self.layout.database_run(Database.NB)}.sock")
@@ -378,6 +381,19 @@ sleep 1 # the slow start that is tested
 
 
 @pytest.mark.long
+async def test_replica_with_a_torn_record_takes_a_new_schema(hosts: list[Machine], tmp_path: Path) -> None:
+    first, second = hosts
+    await second.lose_power()
+    file = second.layout.database_file(Database.NB)
+    file.unlink(missing_ok=True)
+    await run("ovsdb-tool", "create", str(file), str(older(Database.NB, tmp_path)))
+    tear(file)
+    await promote(first)
+    second.boot()
+    await eventually(lambda: second.score() == 50, within_s=30)
+
+
+@pytest.mark.long
 async def test_replica_keeps_replicating_after_a_schema_upgrade(
     hosts: list[Machine], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -434,14 +450,11 @@ async def test_returning_host_reports_its_unreplicated_changes(
     await eventually(lambda: not lag.behind_s, within_s=10)
 
     first.boot()
-    repairs = RepairCollector()
     with caplog.at_level("INFO"):
         records = await eventually(lambda: [one for one in caplog.records if one.msg == FORMER_KEPT], within_s=20)
     assert (records[0].changes_lost, records[0].objects) == (1, ["Network/lost"])
-    repairs.emit(records[0])
-    (event,) = repairs.latest()
-    assert event.is_loss
-    assert event.text.startswith("1 acknowledged change to Network/lost had not been replicated")
+    (text,) = losses(caplog)
+    assert text.startswith("1 acknowledged change to Network/lost had not been replicated")
 
 
 @pytest.mark.long
@@ -465,6 +478,131 @@ async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts
     await eventually(lambda: second.score() == 50, within_s=10)
     await eventually(lambda: "h2 has newer data than h1" in first.layout.databases_held.read_text(), within_s=10)
     await eventually(lambda: first.score() is None, within_s=10)
+
+
+def losses(caplog: pytest.LogCaptureFixture) -> list[str]:
+    """Return the texts of the events that report lost changes."""
+    texts = []
+    for record in caplog.records:
+        repairs = RepairCollector()  # one for each, because it combines events that repeat
+        repairs.emit(record)
+        texts += [event.text for event in repairs.latest() if event.is_loss]
+    return texts
+
+
+async def promote(host: Machine) -> None:
+    await host.start()
+    await eventually(host.score, within_s=20)
+    assert await host.order("promote") == 0
+    await eventually(host.is_known_as_active, within_s=10)
+
+
+@pytest.mark.long
+async def test_standby_archives_the_changes_that_a_reverted_active_host_lacks(hosts: list[Machine], caplog) -> None:
+    """The reverted host starts alone, repeats the standby's term, and accepts more changes than it has lost."""
+    first, second = hosts
+    await second.lose_power()
+    await promote(first)
+    await declare(first, revision=1, name="old")
+    snapshot = {
+        file: file.read_bytes() for file in (first.layout.term_file, first.tier.members[Database.OVENBIRD].file)
+    }
+    await first.lose_power()
+    first.boot()
+    await promote(first)
+    replica = second.tier.members[Database.OVENBIRD].file
+    second.boot()
+    for count, name in enumerate(("lost", "lost-again"), start=1):
+        await eventually(lambda: second.score() == 50, within_s=20)
+        await declare(first, revision=2 * count, name=name)
+        await eventually(lambda name=name: f'"{name}"' in replica.read_text(), within_s=10)
+        for host in (second, first):
+            await host.lose_power()
+        for file, content in snapshot.items():
+            file.write_bytes(content)
+        first.boot()
+        await promote(first)
+        for revision in (2, 3):
+            await declare(first, revision=revision, name=f"new-{count}-{revision}")
+        second.boot()
+        await eventually(lambda count=count: f"new-{count}-3" in replica.read_text(), within_s=20)
+        archives = sorted(replica.parent.glob(f"{replica.name}.former-*"), key=os.path.getmtime)
+        assert len(archives) == count
+        assert f'"{name}"' in archives[-1].read_text()
+    assert len(losses(caplog)) == 2
+    assert any(
+        text.startswith("the active host lacks 1 acknowledged change to Network/lost;") for text in losses(caplog)
+    )
+
+
+@pytest.mark.long
+async def test_returning_host_reports_its_unreplicated_changes_after_further_terms(
+    hosts: list[Machine], caplog
+) -> None:
+    first, second = hosts
+    await promote(first)
+    await declare(first, revision=1, name="known")
+    await eventually(lambda: second.score() == 50, within_s=20)
+    await second.lose_power()
+    await declare(first, revision=2, name="lost")
+    await first.lose_power()
+    second.layout.term_file.write_text("3 h2 h2\n")  # as `db recover` does
+    second.boot()
+    await promote(second)
+    await declare(second, revision=2, name="new")
+    await second.lose_power()
+    second.boot()
+    await promote(second)  # this term begins with the revision that the first host has reached
+    first.boot()
+    await eventually(lambda: first.score() == 50, within_s=20)
+    (text,) = losses(caplog)
+    assert text.startswith("1 acknowledged change to Network/lost had not been replicated")
+
+
+@pytest.mark.long
+async def test_hosts_resume_although_a_power_loss_has_torn_the_last_records(hosts: list[Machine], caplog) -> None:
+    first, second = hosts
+    await promote(first)
+    await declare(first, revision=1, name="known")
+    await eventually(lambda: second.score() == 50, within_s=20)
+    await first.lose_power()
+    await promote(second)
+    await declare(second, revision=2, name="new")
+    for database in Database:
+        tear(first.layout.database_file(database))
+    first.boot()
+    await eventually(lambda: first.score() == 50, within_s=20)
+
+    for host in hosts:
+        await host.lose_power()
+        tear(host.layout.database_file(Database.OVENBIRD))
+    for host in hosts:
+        host.boot()
+    await eventually(lambda: second.score() == 100, within_s=20)
+    assert [revision for _, revision in (await second.peers.idle_revisions()).values()] == [2, 2]
+    await promote(second)
+    await eventually(lambda: first.score() == 50, within_s=20)
+    assert losses(caplog) == []
+
+
+def tear(file: Path) -> None:
+    """Append a record that was written only in part."""
+    with file.open("ab") as stream:
+        stream.write(b"OVSDB JSON 106 " + b"a" * 40 + b'\n{"_date":' + bytes(20))
+
+
+async def test_term_is_published_although_the_revision_is_unreadable(tmp_path: Path) -> None:
+    layout, room = Layout(tmp_path), Attributes()
+    for file in (layout.term_file, layout.databases_held):
+        file.parent.mkdir(parents=True, exist_ok=True)
+    layout.term_file.write_text("7 h1 h1 h2\n")
+    promotion = Promotion("h1", ("h1", "h2"), {Database.OVENBIRD: Idle()}, layout, room.peers("h1"))
+    running = asyncio.create_task(promotion.run())
+    try:
+        await eventually(lambda: "h1" in room.there, within_s=10)
+    finally:
+        running.cancel()
+    assert room.revisions == {"h1": (7, 0)}
 
 
 @pytest.mark.long
@@ -548,6 +686,7 @@ async def declare(host: Machine, *, revision: int, name: str) -> None:
         txn.delete("Cluster", where=[])
         txn.insert("Cluster", {"name": "pair", "revision": revision})
         txn.insert("Object", {"kind": "Network", "name": name, "revision": revision})
+        txn.insert("History", {"revision": revision})
         txn.insert("Node", {"name": name, "heartbeat_s": 1})
         await client.transact(txn)
 
@@ -558,7 +697,7 @@ async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
     for file in (layout.term_file, layout.databases_held):
         file.parent.mkdir(parents=True, exist_ok=True)
     peers = FailsOnce(room, "h1")
-    looking = asyncio.create_task(Promotion("h1", ("h1",), (Idle(),), layout, peers).run())
+    looking = asyncio.create_task(Promotion("h1", ("h1",), {Database.OVENBIRD: Idle()}, layout, peers).run())
     try:
         await eventually(lambda: "h1" in room.scores, within_s=10)
         assert peers.asked > 1

@@ -312,36 +312,68 @@ def test_one_host_stays_active_after_a_split_brain_and_the_other_replicates_it(l
     eventually_sync(lambda: all(one.read_text().split()[1:] == [kept, *lab.nodes] for one in records), within_s=20)
 
 
-@pytest.mark.topology(Topology.of(TWO_HOSTS))
-@pytest.mark.parametrize("starts_alone", [False, True])
-def test_active_host_reverted_to_an_earlier_term_does_not_overwrite_the_standby(lab, tmp_path, starts_alone):
-    standby = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
-    (reverted,) = (node for node in lab.nodes.values() if node is not standby)
-    if starts_alone:  # its snapshot is then from a term without a successor
-        lab.power_off(standby.name)
-        record = reverted.path("/var/lib/ovenbird/term")
-        eventually_sync(lambda: record.read_text().split()[1:] == [reverted.name] * 2, within_s=60)
-    snapshot.take(lab, reverted.name, tmp_path / "disk")
-    for _ in range(2 * starts_alone):  # each boot starts a term
-        lab.power_off(reverted.name)
-        lab.power_on(reverted.name)
-        eventually_sync(Host(reverted).path(ACTIVE).exists, within_s=60)
-    if not starts_alone:
-        eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
-        lab.power_off(standby.name)
+def active_and_standby(lab: Lab) -> tuple[Node, Node]:
+    name = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
+    (standby,) = (node for node in lab.nodes.values() if node.name != name)
+    return lab.nodes[name], standby
+
+
+def replicate_a_change_and_revert(lab: Lab, reverted: Node, standby: Node, disk: Path) -> None:
+    """Declare the network `late`, which only the standby has afterwards. The standby is off before and after."""
     network = "{kind: Network, name: late, spec: {cidr: 10.7.0.0/24}}"
     eventually_sync(lambda: reverted.run(["ovenbird", "apply", "-f", "-"], stdin=network).ok, within_s=30, every_s=1)
     lab.power_on(standby.name)
     eventually_sync(lambda: active(lab) == reverted.name, within_s=60, every_s=1)
     replica = standby.path(str(Layout().database_file(Database.OVENBIRD)))
     eventually_sync(lambda: "10.7.0.0/24" in replica.read_text(), within_s=10)
-
     lab.power_off(standby.name)
-    snapshot.boot(lab, reverted.name, tmp_path / "disk")
-    eventually_sync(lambda: Host(reverted).path(ACTIVE).exists() == starts_alone, within_s=60)
+    snapshot.boot(lab, reverted.name, disk)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_active_host_reverted_to_an_earlier_term_does_not_overwrite_the_standby(lab: Lab, tmp_path: Path) -> None:
+    standby, reverted = active_and_standby(lab)
+    snapshot.take(lab, reverted.name, tmp_path / "disk")
+    eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
+    lab.power_off(standby.name)
+    replicate_a_change_and_revert(lab, reverted, standby, tmp_path / "disk")
     lab.power_on(standby.name)
     eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
     assert reverted.run(["ovenbird", "get", "network", "late"]).ok
+
+
+def revert_while_alone(lab: Lab, disk: Path, *, reboots: int) -> tuple[Node, Node]:
+    """Revert a host to a term without a successor, let it become active again, and then start the standby."""
+    reverted, standby = active_and_standby(lab)
+    lab.power_off(standby.name)
+    record = reverted.path(str(Layout().term_file))
+    eventually_sync(lambda: record.read_text().split()[1:] == [reverted.name] * 2, within_s=60)
+    snapshot.take(lab, reverted.name, disk)
+    for _ in range(reboots):  # each boot starts a term
+        eventually_sync(Host(reverted).path(ACTIVE).exists, within_s=60)
+        lab.power_off(reverted.name)
+        lab.power_on(reverted.name)
+    replicate_a_change_and_revert(lab, reverted, standby, disk)
+    eventually_sync(Host(reverted).path(ACTIVE).exists, within_s=60)
+    lab.power_on(standby.name)
+    return reverted, standby
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_reverted_host_that_started_alone_steps_down_for_a_standby_with_a_later_term(lab: Lab, tmp_path: Path) -> None:
+    reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=1)
+    eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
+    assert reverted.run(["ovenbird", "get", "network", "late"]).ok
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_standby_reports_the_changes_that_a_reverted_host_of_the_same_term_lacks(lab: Lab, tmp_path: Path) -> None:
+    reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=0)
+    report = r"the active host lacks 1 acknowledged change to Network/late; the only copy is in \*(\S+)"
+    found = eventually_sync(
+        lambda: re.search(report, reverted.run(["ovenbird", "events"]).stdout), within_s=60, every_s=1
+    )
+    assert "10.7.0.0/24" in standby.path(f"{Layout().database_file(Database.OVENBIRD)}{found[1]}").read_text()
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
@@ -364,8 +396,7 @@ def test_former_active_host_is_not_promoted_for_a_score_that_its_agent_has_not_w
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_host_without_a_lease_starts_no_later_term(lab: Lab) -> None:
     """The test takes the part of a standby that has replicated a later term, whose active host has failed."""
-    former = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
-    (standby,) = (node for node in lab.nodes.values() if node is not former)
+    former, standby = active_and_standby(lab)
     record = Host(former).path("/var/lib/ovenbird/term")
     before = record.read_text()
     former.run(["crm_attribute", "--name=maintenance-mode", "--update=true"]).checked()

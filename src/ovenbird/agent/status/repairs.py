@@ -76,19 +76,22 @@ _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
     DATABASE_ELECTION_FORCED: lambda fields: (
         f"the {fields['database']} database server was stopped: it is leaving the cluster but was elected leader again"
     ),
-    FORMER_KEPT: lambda fields: _describe_lost_changes(fields["changes_lost"], fields["objects"], fields["files"]),
+    FORMER_KEPT: lambda fields: _describe_lost_changes(
+        fields["changes_lost"], fields["objects"], fields["files"], was_active=fields["was_active"]
+    ),
     REBUILT: lambda _fields: "SB was rebuilt, so ovn-controller's cached state of the old database was reset",
 }
 """Log event -> the text that is reported for it."""
 
 
-def _describe_lost_changes(changes: int | None, objects: Sequence[str], files: str) -> str:
-    """Describe the changes that a former active host had not replicated; "" if there were none."""
+def _describe_lost_changes(changes: int | None, objects: Sequence[str], files: str, *, was_active: bool) -> str:
+    """Describe the changes that this host had and the active host lacks; "" if there were none."""
     if changes == 0:
         return ""
     count = "an unknown number of" if changes is None else str(changes)
     what = f"{count} acknowledged change{'' if changes == 1 else 's'}{f' to {first_few(objects)}' if objects else ''}"
-    return f"{what} had not been replicated when the host failed; the only copy is in {files}"
+    loss = f"{what} had not been replicated when the host failed" if was_active else f"the active host lacks {what}"
+    return f"{loss}; the only copy is in {files}"
 
 
 def _exit_suffix(words: str) -> str:

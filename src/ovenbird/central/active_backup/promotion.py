@@ -14,11 +14,12 @@ import logging
 import re
 import shutil
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol
 
+from ovenbird.central.active_backup.replica_file import query_file
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
@@ -30,6 +31,7 @@ from ovenbird.plan.pacemaker.promotion import (
     ReplicaStatus,
     Term,
     decide_promotion,
+    first_missing_revision,
     force_promotion,
     read_replica_status,
     read_term,
@@ -40,6 +42,7 @@ from ovenbird.process.tasks import run_together
 
 FORMER_KEPT = "databases.former_copy_kept"
 FOLLOWING = "databases.following"
+FOLLOWING_DELAYED = "databases.following_delayed"
 SCORE_CHANGED = "databases.may_lead"
 LOOK_FAILED = "databases.look_failed"
 ATTRIBUTES_RESTORED = "databases.attributes_restored"
@@ -47,7 +50,7 @@ ATTRIBUTES_RESTORED = "databases.attributes_restored"
 CHECK_INTERVAL_S = 1.0
 AUDIT_INTERVAL_S = 5.0
 MAX_ARCHIVES = 3
-"""Number of archived copies kept from terms in which this host was active."""
+"""Number of copies kept of data that replication has replaced."""
 SETTLED_S = 30.0
 """Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
 LEASE_S = 4
@@ -82,6 +85,9 @@ class Follower(Protocol):
 
     async def replicates(self) -> bool:
         """Whether it is an in-sync replica of the active database."""
+
+    async def query_active(self, host: str, transaction: str) -> str:
+        """Return the result of a read-only transaction on the active host `host`. Raises `OvenbirdError`."""
 
 
 class PeerAttributes:
@@ -170,7 +176,7 @@ class Promotion:
         self,
         host: str,
         centrals: Collection[str],
-        servers: Sequence[Follower],
+        servers: Mapping[Database, Follower],
         layout: Layout,
         peers: PeerAttributes | None = None,
     ) -> None:
@@ -186,6 +192,9 @@ class Promotion:
         """Whether no host was active when the revision was last published; None: it must be published."""
         self._is_lost = False
         """Whether Pacemaker lacks what this host has published."""
+        self._follow_error = ""
+        self._is_loss_reported = False
+        """Whether the replicas are archived, and their lost changes logged, since replication last started."""
         self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
 
     @property
@@ -273,7 +282,7 @@ class Promotion:
             record=read_term(before),
             others=others,
             is_active=self._layout.databases_active.exists(),
-            followed=min(server.followed for server in self._servers),
+            followed=min(server.followed for server in self._servers.values()),
             replicates=replicates,
             has_majority=has_majority,
             is_settled=self._is_settled(others, has_majority=has_majority),
@@ -286,17 +295,33 @@ class Promotion:
         if step.status.is_active and self._begun != step.status.term.number:
             await self._peers.publish_taken_over(read_or_empty(self._layout.taken_over).strip())
             self._begun = step.status.term.number
-        will_follow = step.follow not in (0, seen.followed)
-        # Only the record says that this host was active, and it can be replaced before any host is seen to be active.
-        if seen.record.active == self._host and (will_follow or step.status.term.active != self._host):
-            await self._archive_former(seen.record, step.follow or step.status.term.number)
-        if will_follow:
-            active = next(name for name, one in others.items() if one.is_active and one.term.number == step.follow)
-            await self._follow(step.follow, active)
+        await self._archive_and_follow(seen, step)
         if _write_term_if_unchanged(self._layout.term_file, before, step.status.term):
             await self._publish(step, is_lost=is_lost)
         if step.score is not None and not others and not has_majority:
             await self._peers.cancel_wait_for_all()
+
+    async def _archive_and_follow(self, seen: PromotionState, step: PromotionDecision) -> None:
+        """Start replicating from a new active host. First archive the data that this may destroy."""
+        source, own, missing = "", {}, None
+        if step.follow not in (0, seen.followed):
+            active = next(name for name, one in seen.others.items() if one.is_active and one.term.number == step.follow)
+            try:
+                own, theirs = await _histories(self._servers[Database.OVENBIRD], active)
+                source, missing = active, first_missing_revision(own, theirs)
+            except OvenbirdError as error:  # its ports may not be open yet; the next check retries
+                if str(error) != self._follow_error:
+                    _log.info(FOLLOWING_DELAYED, extra={"term": step.follow, "error": str(error)})
+                self._follow_error = str(error)
+        # Only the record says that this host was active, and it can be replaced before any host is seen to be active.
+        if seen.record.active == self._host and (source or step.status.term.active != self._host):
+            number = step.follow or step.status.term.number
+            await self._archive(seen.record, await self._peers.taken_over(number) if missing is None else missing - 1)
+        elif missing is not None and not self._is_loss_reported:
+            # A reverted host repeats the numbers of terms, so the number alone may be that of an earlier archive.
+            await self._archive(seen.record, missing - 1, suffix=f"-{own[missing][:8]}")
+        if source:
+            await self._follow(step.follow, source)
 
     def _has_lost_lease(self) -> bool:
         renewed_s = read_or_empty(self._layout.databases_renewed).strip()
@@ -311,23 +336,24 @@ class Promotion:
 
     async def _replicate(self) -> bool:
         try:
-            return all(await asyncio.gather(*(server.replicates() for server in self._servers)))
+            return all(await asyncio.gather(*(server.replicates() for server in self._servers.values())))
         except (OvsdbError, OSError):
             return False
 
     async def _follow(self, number: int, active: str) -> None:
         """Replicate from the active host of a term."""
         try:
-            for server in self._servers:
+            for server in self._servers.values():
                 await server.follow(number, active)
         except (OvsdbError, OSError):
             return  # a server is still starting; the next check retries
+        self._is_loss_reported, self._follow_error = False, ""
         _log.info(FOLLOWING, extra={"term": number})
 
-    async def _archive_former(self, record: Term, number: int) -> None:
-        """Archive the data from this host's last active term, and log the changes that were never replicated."""
-        mark = f"former-{record.number}"
-        for server in self._servers:
+    async def _archive(self, record: Term, shared: int | None, suffix: str = "") -> None:
+        """Archive the replicas, and log their changes after `shared`, the last revision that the active host has."""
+        mark = f"former-{record.number}{suffix}"
+        for server in self._servers.values():
             archive = server.file.with_name(f"{server.file.name}.{mark}")
             if not archive.exists():
                 temporary = archive.with_suffix(".half")
@@ -337,11 +363,12 @@ class Promotion:
                 await asyncio.to_thread(move_into_place, temporary, archive)
             for older in sorted(server.file.parent.glob(f"{server.file.name}.former-*"), key=_age_s)[MAX_ARCHIVES:]:
                 older.unlink()
-        began_with = await self._peers.taken_over(number)
         copy = self._layout.database_file(Database.OVENBIRD)
-        lost, count = await _changes_after(copy.with_name(f"{copy.name}.{mark}"), began_with)
+        lost, count = await _changes_after(copy.with_name(f"{copy.name}.{mark}"), shared)
         extra = {"term": record.number, "files": f"*.{mark}", "changes_lost": count, "objects": lost}
+        extra["was_active"] = record.active == self._host
         (_log.warning if count != 0 else _log.info)(FORMER_KEPT, extra=extra)
+        self._is_loss_reported = count != 0
 
     async def _publish(self, step: PromotionDecision, *, is_lost: bool) -> None:
         last, self._step = None if is_lost else self._step, step
@@ -371,6 +398,15 @@ async def force_local_promotion(host: str, gone: Collection[str], layout: Layout
         )
 
 
+async def _histories(server: Follower, active: str) -> list[dict[int, str]]:
+    """Return the UUID of each recent revision's row in a replica, and on the active host. Raises `OvenbirdError`."""
+    select = {"op": "select", "table": "History", "where": [["port", "==", ""]], "columns": ["revision", "_uuid"]}
+    # The replica is read first, because it may be replicating, and from its file, because its server may be starting.
+    own = await _query(server.file, select)
+    theirs = _rows(await server.query_active(active, json.dumps(["Ovenbird", select])))
+    return [{row["revision"]: row["_uuid"][1] for row in rows} for rows in (own, theirs)]
+
+
 async def _changes_after(copy: Path, revision: int | None) -> tuple[list[str], int | None]:
     """Return the objects in a copy that are newer than a revision, and the number of changes (None if unknown)."""
     if revision is None:
@@ -387,8 +423,11 @@ async def _revision_in(file: Path) -> int:
 
 
 async def _query(file: Path, select: Mapping[str, Any]) -> list[dict[str, Any]]:
-    (result,) = json.loads(await run("ovsdb-tool", "query", str(file), json.dumps(["Ovenbird", select])))
-    return list(result["rows"])
+    return _rows(await query_file(file, json.dumps(["Ovenbird", select])))
+
+
+def _rows(result: str) -> list[dict[str, Any]]:
+    return list(json.loads(result)[0].get("rows", ()))  # an earlier schema may lack the table
 
 
 def _age_s(file: Path) -> float:

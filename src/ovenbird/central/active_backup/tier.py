@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.active_backup.promotion import PeerAttributes, Promotion
+from ovenbird.central.active_backup.replica_file import cut_off_damage
 from ovenbird.central.clients import connections_remote, set_connection
 from ovenbird.central.databases.disks import Disks
 from ovenbird.central.databases.northd import northd_spec, older_schema
@@ -118,7 +119,7 @@ async def _read_counter(database: Database, client: Client) -> int:
 
 NOT_IN_SYNC = "not in sync"
 SCHEMA_TAKEN = "database.schema_taken"
-SCHEMA_S = 2.0
+QUERY_S = 2.0
 PROBE_MS = 5000
 """Probe interval of a standby. It is long enough that Corosync detects the loss of the active host first."""
 POLL_S = 0.2
@@ -257,6 +258,10 @@ class Server:
         await daemon.appctl(self.spec, "ovsdb-server/connect-active-ovsdb-server")
         self.followed, self._source = number, self._sources[host]
 
+    async def query_active(self, host: str, transaction: str) -> str:
+        """Return the result of a read-only transaction on the active host `host`. Raises `OvenbirdError`."""
+        return await run("ovsdb-client", *self._keys, "query", self._sources[host], transaction, timeout_s=QUERY_S)
+
     async def _create(self) -> None:
         await make_file(self.file, "create", "{file}", str(SCHEMAS[self.database]))
         _log.warning(DATABASE_CREATED, extra={"database": self.database.value, "file": str(self.file)})
@@ -271,12 +276,13 @@ class Server:
 
     async def _schema(self, remote: str) -> str:
         words = (*self._keys, "get-schema", remote, self.database.value)
-        return await run("ovsdb-client", *words, timeout_s=SCHEMA_S)
+        return await run("ovsdb-client", *words, timeout_s=QUERY_S)
 
     async def _convert(self) -> None:
         if self._wanted_schema:
             schema = self.file.with_suffix(".ovsschema")
             schema.write_text(self._wanted_schema, encoding="utf-8")
+            await asyncio.to_thread(cut_off_damage, self.file)
             await run("ovsdb-tool", "convert", str(self.file), str(schema))
             schema.unlink()
             _log.info(SCHEMA_TAKEN, extra={"database": self.database.value})
@@ -310,7 +316,7 @@ class ActiveBackupTier:
         self.served_clients: tuple[DatabaseClient, ...] = ()
         self.is_corosync_pending = True
         centrals = [each.name for each in cluster.centrals]
-        self.succession = Promotion(host.name, centrals, tuple(self.members.values()), layout, peers)
+        self.succession = Promotion(host.name, centrals, self.members, layout, peers)
         self.lag = ReplicationLag(cluster, layout)
         self.guard = DaemonSupervisor(guard_spec(layout, agent))
         self._ocf_agent = agent

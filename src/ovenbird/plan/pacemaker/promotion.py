@@ -150,6 +150,11 @@ def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
         why = f"{strangers[0]} is active, but is not a central host in this host's configuration"
         undeclared = PromotionBlocker(why=why, is_active_undeclared=True)
         return PromotionDecision(status=ReplicaStatus(term=seen.record), blocker=undeclared)
+    uncompared = record.successors.intersection({seen.host, *seen.others}).difference(seen.revisions)
+    if uncompared and (reverted := _reverted_from(record, seen)):
+        # With the later term in its record, this host would resume before the revisions can be compared.
+        why = f"{reverted.why}, and the revision of {_names(uncompared)} is unknown"
+        return PromotionDecision(status=ReplicaStatus(term=seen.record), blocker=PromotionBlocker(why=why))
     # An active host with an earlier term either starts a later one or steps down. Its data must not replace newer data.
     active_terms = {one.term.number for one in seen.others.values() if one.is_active}
     follow = record.number if record.number in active_terms else 0
@@ -168,10 +173,16 @@ def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
 def _while_active(seen: PromotionState) -> PromotionDecision:
     """Step down if another host knows a later term of this one: it was promoted alone after its disk was reverted."""
     latest = latest_term({host: one for host, one in seen.others.items() if host not in seen.undeclared})
-    if latest.active == seen.host and latest.number > seen.record.number:
-        blocker = PromotionBlocker(why=f"its disk was reverted from term {latest.number} to an earlier one")
-        return PromotionDecision(status=ReplicaStatus(term=seen.record, is_active=True), blocker=blocker)
+    if reverted := _reverted_from(latest, seen):
+        return PromotionDecision(status=ReplicaStatus(term=seen.record, is_active=True), blocker=reverted)
     return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
+
+
+def _reverted_from(latest: Term, seen: PromotionState) -> PromotionBlocker | None:
+    """Return a blocker if this host was active in the latest term, but has no record of that term."""
+    if latest.active == seen.host and latest.number > seen.record.number:
+        return PromotionBlocker(why=f"its disk was reverted from term {latest.number} to an earlier one")
+    return None
 
 
 def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
@@ -208,6 +219,15 @@ def latest_term(standings: Mapping[str, ReplicaStatus]) -> Term:
     newest = max((one.term.number for one in standings.values()), default=0)
     knowing = {host: one.term for host, one in standings.items() if one.term.number == newest}
     return next((term for host, term in knowing.items() if term.active == host), next(iter(knowing.values()), Term()))
+
+
+def first_missing_revision(own: Mapping[int, str], active: Mapping[int, str]) -> int | None:
+    """Return the first revision of a replica that the active database lacks, or None if it lacks none.
+
+    Both histories map a revision to the UUID of its row, because a host that has lost revisions reuses their numbers.
+    """
+    oldest = min(active, default=0)  # earlier rows have expired
+    return min((number for number, row in own.items() if number >= oldest and active.get(number) != row), default=None)
 
 
 def _updated_record(seen: PromotionState) -> Term:
