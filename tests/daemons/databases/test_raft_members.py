@@ -150,6 +150,19 @@ async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: 
 
 
 @pytest.mark.long
+async def test_central_host_whose_running_member_was_removed_rejoins(site: Site) -> None:
+    """That happens if a host gets the role central back before its agent has seen the removal."""
+    site.start()
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+    statuses = {name: await site.status(name, Database.NB) for name in ("c1", "c2", "c3")}
+    leader, _, removed = sorted(statuses, key=lambda name: not statuses[name].is_leader)
+    kick(site, leader, Database.NB, statuses[removed].sid[:4])
+    file = site.layout(removed).database_file(Database.NB)
+    await eventually(lambda: list(file.parent.glob(f"{file.name}.removed-*")), within_s=30)
+    await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
+
+
+@pytest.mark.long
 async def test_dead_member_missing_from_all_cluster_files_is_removed_automatically(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)

@@ -101,7 +101,7 @@ _log = logging.getLogger(__name__)
 
 
 class _Rejoin(Exception):
-    """The host must rejoin as a new member: its file is lost, or the cluster removed it while it was down."""
+    """The host must rejoin as a new member: its file is lost, or the cluster has removed it."""
 
 
 class _SoleMember(Exception):
@@ -404,7 +404,7 @@ class Member:
         while True:
             await self._kept.up.wait()
             with suppress(OvsdbError, OSError):
-                if self.database.value not in (await daemon.appctl(self.spec, "ovsdb-server/list-dbs")).split():
+                if await self._has_left():
                     raise _Rejoin
                 status = await self.status()
                 if len(status.members) == 1:
@@ -439,12 +439,17 @@ class Member:
         return False
 
     async def _is_out_of_cluster(self) -> bool:
-        """Whether this member is disconnected or its server cannot start. A member that is still joining is neither."""
-        try:
+        """Whether this member is disconnected, has left, or cannot start. A member that is still joining is not."""
+        with suppress(OvsdbError, OSError):
             status = await self.status()
-        except (OvsdbError, OSError):
-            return not self._kept.up.is_set()
-        return not status.is_serving and status.status != "joining cluster"
+            return not status.is_serving and status.status != "joining cluster"
+        with suppress(OvsdbError, OSError):
+            return await self._has_left()
+        return not self._kept.up.is_set()
+
+    async def _has_left(self) -> bool:
+        """Whether the server has seen its removal, and runs on without the database. Raises `OvsdbError`, `OSError`."""
+        return self.database.value not in (await daemon.appctl(self.spec, "ovsdb-server/list-dbs")).split()
 
     async def _is_removed(self) -> bool:
         """Whether the leader no longer lists this member. False if the file cannot be read."""
