@@ -149,6 +149,14 @@ def test_active_host_starts_no_later_term_while_the_host_that_took_over_is_still
     assert decide_promotion(stale, was_successor=False).status.term.number == 7
 
 
+def test_of_two_active_hosts_the_one_that_took_over_has_the_higher_score():
+    """Each score is from before the hosts see each other again, which is when Pacemaker chooses."""
+    thawed, successor = (
+        replace(one, is_active=True) for one in (seen_by("h1", "7 h1 h1 h2"), seen_by("h2", "8 h2 h2"))
+    )
+    assert promotion_score(successor)[0] > promotion_score(thawed)[0]
+
+
 def test_host_that_has_lost_its_lease_starts_no_later_term_after_its_successor_has_failed():
     thawed = replace(seen_by("h1", "7 h1 h1 h2 h3", h3="- 8 h2 h2 h3"), is_active=True, has_lost_lease=True)
     assert str(decide_promotion(thawed, was_successor=False).status.term) == "7 h1 h1 h2 h3"

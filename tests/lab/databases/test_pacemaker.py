@@ -267,9 +267,11 @@ def test_pacemaker_does_not_stall_when_a_replaced_host_thaws(lab: Lab) -> None:
         eventually_sync(lambda: f"Started {successor.name}" in resources(successor), within_s=30, every_s=0.5)
         lease = ["nft", "get", "element", "inet", "ovenbird_lease", "held", "{ tcp }"]
         eventually_sync(lambda: not former.run(lease).ok, within_s=10, every_s=0.5)
+        term = successor.path(str(Layout().term_file)).read_text().split()[0]
         fault.heal()
         settled = (f"Unpromoted {former.name}", f"Promoted {successor.name}", f"Started {successor.name}")
         eventually_sync(lambda: all(map(resources(successor).count, settled)), within_s=15, every_s=1)
+        assert successor.path(str(Layout().term_file)).read_text().split()[0] == term, "the successor was demoted"
 
     for _ in range(FAILOVERS):
         first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
@@ -361,14 +363,14 @@ def revert_while_alone(lab: Lab, disk: Path, *, reboots: int) -> tuple[Node, Nod
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_reverted_host_that_started_alone_steps_down_for_a_standby_with_a_later_term(lab: Lab, tmp_path: Path) -> None:
-    reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=1)
+    reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=2)
     eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
     assert reverted.run(["ovenbird", "get", "network", "late"]).ok
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_standby_reports_the_changes_that_a_reverted_host_of_the_same_term_lacks(lab: Lab, tmp_path: Path) -> None:
-    reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=0)
+    reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=1)
     report = r"the active host lacks 1 acknowledged change to Network/late; the only copy is in \*(\S+)"
     found = eventually_sync(
         lambda: re.search(report, reverted.run(["ovenbird", "events"]).stdout), within_s=60, every_s=1

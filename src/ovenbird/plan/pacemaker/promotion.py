@@ -19,7 +19,10 @@ from dataclasses import dataclass, field, replace
 from ovenbird.model.errors import Refused, UserError
 
 ACTIVE_SCORE = 100
-"""Promotion score of the last active host, which may have changes that were not replicated."""
+"""Promotion score of the last active host, which may have changes that were not replicated.
+
+While it is active, it adds the number of its term.
+"""
 SUCCESSOR_SCORE = 50
 _ACTIVE, _IN_SYNC = "acts", "in-sync"
 
@@ -175,7 +178,9 @@ def _while_active(seen: PromotionState) -> PromotionDecision:
     latest = latest_term({host: one for host, one in seen.others.items() if host not in seen.undeclared})
     if reverted := _reverted_from(latest, seen):
         return PromotionDecision(status=ReplicaStatus(term=seen.record, is_active=True), blocker=reverted)
-    return PromotionDecision(status=ReplicaStatus(term=_updated_record(seen), is_active=True), score=ACTIVE_SCORE)
+    # A host that thaws still has its score. With a tie, Pacemaker could demote the host that has replaced it.
+    record = _updated_record(seen)
+    return PromotionDecision(status=ReplicaStatus(term=record, is_active=True), score=ACTIVE_SCORE + record.number)
 
 
 def _reverted_from(latest: Term, seen: PromotionState) -> PromotionBlocker | None:
