@@ -58,6 +58,8 @@ class Site:
 
     def power_cut(self) -> None:
         os.kill(self._pid, signal.SIGKILL)
+        for agent in self.agents.values():  # nsenter stops when its child does, and the namespace waits for it
+            agent.send_signal(signal.SIGCONT)
         self._init.wait(timeout=10)
         assert self._init.stdout is not None
         self._init.stdout.close()

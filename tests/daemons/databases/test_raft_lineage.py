@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -137,6 +138,30 @@ async def raise_terms(site: Site, host: str, above: list[int]) -> None:
     site.start(host)
 
 
+async def raise_terms_by_transfers(site: Site) -> None:
+    """Raise the terms of c1 and c2, which the pre-vote does not let a lone member do.
+
+    Each term adds an entry. Those must be beyond the end of the log that c2 will write after its revert, because Raft
+    takes entries with the same index and term for equal.
+    """
+    for database in Database:
+        await add_entries(site, database, 150, "c1")
+    above = [term + 15 for term in await terms(site, "c1")]
+
+    async def transfer_until(database: Database, least: int) -> bool:
+        statuses = {host: await site.status(host, database) for host in ("c1", "c2")}
+        leader = next((host for host, status in statuses.items() if status and status.is_leader), "")
+        assert leader
+        if statuses[leader].term > least:
+            return True
+        control = f"{site.layout(leader).database_run(database)}.ctl"
+        await unixctl(control, "cluster/failure-test", "transfer-leadership", timeout_s=10)
+        return False
+
+    for database, least in zip(Database, above, strict=True):
+        await eventually(partial(transfer_until, database, least), within_s=WITHIN_S, every_s=0.2)
+
+
 async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = False) -> None:
     """c1 and c2 acknowledge changes. Then c1 goes away, and c2, reverted, elects a leader with c3.
 
@@ -144,7 +169,7 @@ async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = F
     """
     end(site, "c3")
     snapshot = take_snapshot(site, "c2")
-    if c1_can_win:
+    if c1_can_win and not HAS_PRE_VOTE:
         end(site, "c2")
         await raise_terms(site, "c1", [term + 15 for term in await terms(site, "c1")])
         site.start("c2")
@@ -159,8 +184,13 @@ async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = F
             txn = Transaction()
             txn.update("Logical_Switch", {"other_config": {"n": str(number)}}, where=[("name", "==", "foreign-lost")])
             await client.transact(txn)
+    paused = ("c1", "c2") if c1_can_win and HAS_PRE_VOTE else ()
+    if paused:  # a report of c2's new terms would reveal its revert
+        signal_agents(site, signal.SIGSTOP, paused)
+        await raise_terms_by_transfers(site)
     last_terms = await terms(site, "c1")
     signal_servers(site, "c1", "STOP") if freeze else end(site, "c1")
+    continue_agents(site, paused)
     end(site, "c2")
     revert(site, "c2", snapshot)
     site.start("c2")
@@ -294,18 +324,22 @@ def has_replaced_entries(site: Site, host: str) -> bool:
     return all(log.replaced_at for log in logs)
 
 
-def signal_agents(site: Site, number: signal.Signals) -> None:
-    for host in HOSTS:
+def signal_agents(site: Site, number: signal.Signals, hosts: Sequence[str] = HOSTS) -> None:
+    for host in hosts:
         os.kill(site.agent_pid(host), number)
+
+
+def continue_agents(site: Site, hosts: Sequence[str]) -> None:
+    signal_agents(site, signal.SIGCONT, hosts)
+    for host in hosts:  # nsenter stops when its child does
+        site.agents[host].send_signal(signal.SIGCONT)
 
 
 def resume_agents(site: Site) -> None:
     """Resume them without the servers that have diverged, so that nothing is written through those."""
     for host in ("c2", "c3"):
         signal_servers(site, host, "KILL")
-    signal_agents(site, signal.SIGCONT)
-    for host in HOSTS:  # nsenter stops when its child does
-        site.agents[host].send_signal(signal.SIGCONT)
+    continue_agents(site, HOSTS)
 
 
 async def test_write_through_a_member_with_a_replaced_log_is_reported_and_named_by_the_recovery(site: Site) -> None:
@@ -348,18 +382,25 @@ async def test_returning_member_that_wins_the_election_and_replaces_the_entries_
     await declare(site, "new", 5)
 
 
+async def add_entries(site: Site, database: Database, count: int, *hosts: str) -> None:
+    table, column = {
+        Database.NB: ("NB_Global", "external_ids"),
+        Database.SB: ("SB_Global", "external_ids"),
+        Database.OVENBIRD: ("Cluster", "marks"),
+    }[database]
+    async with client_of(site, database, *hosts) as client:
+        await client.wait_connected(timeout_s=WITHIN_S)
+        for number in range(count):
+            txn = Transaction()
+            txn.mutate(table, column, "delete", ("n",), where=[])
+            txn.mutate(table, column, "insert", {"n": str(number)}, where=[])
+            await client.transact(txn)
+
+
 async def outgrow_and_compact(site: Site) -> None:
-    for database, table, column in (
-        (Database.NB, "NB_Global", "external_ids"),
-        (Database.OVENBIRD, "Cluster", "marks"),
-    ):
-        async with client_of(site, database, "c2", "c3") as client:
-            await client.wait_connected(timeout_s=WITHIN_S)
-            for number in range(max(0, committed(site, "c1", database) - committed(site, "c2", database)) + 10):
-                txn = Transaction()
-                txn.mutate(table, column, "delete", ("n",), where=[])
-                txn.mutate(table, column, "insert", {"n": str(number)}, where=[])
-                await client.transact(txn)
+    for database in (Database.NB, Database.OVENBIRD):
+        behind = max(0, committed(site, "c1", database) - committed(site, "c2", database))
+        await add_entries(site, database, behind + 10, "c2", "c3")
         for host in ("c2", "c3"):
             control = f"{site.layout(host).database_run(database)}.ctl"
             await unixctl(control, "ovsdb-server/compact", database.value, timeout_s=WITHIN_S)
