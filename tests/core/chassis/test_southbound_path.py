@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.plan.chassis.southbound_path import (
     BACK_S,
     CATCH_UP_S,
@@ -15,6 +16,7 @@ from ovenbird.plan.chassis.southbound_path import (
     Path,
     SouthboundState,
     Step,
+    is_retired,
     next_step,
     works_alone,
 )
@@ -122,3 +124,14 @@ def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundSta
 def test_gateway_without_a_peer_uses_a_copy_at_once_even_if_the_members_work() -> None:
     assert next_step(seen(members=True, relay_filled=True, needs_copy=True)) is Step.TAKE_COPY
     assert next_step(seen(Path.COPY, members=True, needs_copy=True)) is Step.STAY
+
+
+def test_raft_member_is_retired_as_soon_as_the_cluster_is_declared_active_backup():
+    """It responds for another second, which must not make a gateway discard the copy that it has just saved."""
+    raft = Cluster(name="blue", hosts=(Host(name="h1", address="10.0.0.1", roles=frozenset({Role.CENTRAL})),))
+    converted = replace(raft, databases="active-backup", address="10.0.0.100")
+    (remote,) = raft.remotes(Database.SB)
+    assert not is_retired(raft, remote, is_raft=True)
+    assert is_retired(converted, remote, is_raft=True)
+    assert not is_retired(converted, remote, is_raft=False)
+    assert is_retired(raft, "tcp:10.0.0.2:6642", is_raft=True)

@@ -15,6 +15,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
+from ovenbird.model.cluster import Cluster, Database
+
 LOST_S = 2.0
 """The copy is made after this long without a member. Switching members or electing a leader takes less."""
 BACK_S = 0.5
@@ -73,6 +75,11 @@ class SouthboundState:
     """Whether a copy is being written or its server is starting, which takes seconds for a large SB."""
     needs_copy: bool = False
     """Whether the routers depend on a copy without the failed peer."""
+
+
+def is_retired(cluster: Cluster, remote: str | None, *, is_raft: bool) -> bool:
+    """Whether ovn-controller no longer uses a member. During a conversion, it already waits for the virtual IP."""
+    return remote not in cluster.remotes(Database.SB) or (is_raft and cluster.is_active_backup)
 
 
 def next_step(seen: SouthboundState) -> Step:

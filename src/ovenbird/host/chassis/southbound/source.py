@@ -30,7 +30,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.ovsdb.transaction import Condition
-from ovenbird.plan.chassis.southbound_path import LOST_S, Path, SouthboundState, Step, works_alone
+from ovenbird.plan.chassis.southbound_path import LOST_S, Path, SouthboundState, Step, is_retired, works_alone
 from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
@@ -338,11 +338,12 @@ class Southbound:
     def _observe(self, members: bool, *, is_preparing_copy: bool = False) -> SouthboundState:
         if self._is_after_outage and self._relayed.connected and not _is_reconnecting(self._relay.spec):
             self._is_after_outage = False
-        member = self._members.remote if self._members is not None else None
+        member, server = (self._members.remote, self._members.server) if self._members is not None else (None, None)
+        is_raft = server is not None and server.cid is not None
         seen = SouthboundState(
             path=self._path,
             members=members,
-            is_member_retired=members and member not in self._cluster.remotes(Database.SB),
+            is_member_retired=members and is_retired(self._cluster, member, is_raft=is_raft),
             relay_filled=self._filled is not None and self._filled == self._relay.running,
             relay_is_behind=self._progress.is_behind,
             relay_backs_off=self._is_after_outage,
