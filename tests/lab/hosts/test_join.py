@@ -27,6 +27,8 @@ from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.agent.main import AGENT_STARTED
 from ovenbird.client.client import Client
+from ovenbird.model.cluster import Database
+from ovenbird.model.layout import Layout
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.lab import Lab
@@ -401,6 +403,18 @@ def test_hosts_that_a_recovery_excluded_retire_their_members_however_late_they_b
     eventually_sync(lambda: not {"ovn-northd", "ovnnb_db", "ovnsb_db", "db"} & demoted.pids().keys(), within_s=10)
     eventually_sync(lambda: is_healthy(cluster, 3), within_s=60, every_s=1)
     assert members(cluster) == on_all("c1")
+
+
+@pytest.mark.destructive
+def test_host_that_lost_the_role_central_before_it_had_joined_retires_its_member(cluster: Lab) -> None:
+    """The cluster blocks its address, so the member would keep trying to join."""
+    node, file = cluster.node("g1"), Layout().database_file(Database.OVENBIRD)
+    cid = cluster.node("c1").run(["ovsdb-tool", "db-cid", str(file)]).checked().stdout.strip()
+    remotes = ("ssl:10.99.0.4:6663", "ssl:10.99.0.1:6663")
+    node.run(["ovsdb-tool", f"--cid={cid}", "join-cluster", str(file), "Ovenbird", *remotes]).checked()
+    restart_agent(node)
+    eventually_sync(lambda: list(node.path(str(file.parent)).glob("*.db.removed-*")), within_s=20, every_s=0.5)
+    eventually_sync(lambda: "db" not in node.pids(), within_s=10)
 
 
 @pytest.mark.destructive

@@ -188,7 +188,7 @@ class Member:
                     is_leaving=True,
                     leaving=self._watch_leaving,
                     successor=self._check_cluster_replaced,
-                    membership=partial(self._watch_removed, confirm_s=LEAVING_CONFIRM_S),
+                    membership=partial(self._watch_removed, is_leaving=True),
                     lineage=self._lineage.run,
                 )
             except* (_Rejoin, Withdrawn):
@@ -378,14 +378,15 @@ class Member:
                         stuck_s = 0.0
                         _log.warning(DATABASE_JOIN_RETRIED, extra={"database": self.database.value, "sid": status.sid})
 
-    async def _watch_removed(self, *, confirm_s: float = REMOVED_POLL_S) -> None:
+    async def _watch_removed(self, *, is_leaving: bool = False) -> None:
         """Raise `_Rejoin` once the cluster was replaced, or its leader has not listed this member for some time."""
         times, began_s = 0, time.monotonic()
         while times < REMOVED_CONFIRMATIONS:
-            await asyncio.sleep(confirm_s if times else REMOVED_POLL_S)
+            await asyncio.sleep(LEAVING_CONFIRM_S if times and is_leaving else REMOVED_POLL_S)
             if await self._is_cluster_replaced(is_new=time.monotonic() < began_s + AFTER_START_S):
                 break
-            times = times + 1 if await self._is_out_of_cluster() and await self._is_removed() else 0
+            is_out = await self._is_out_of_cluster(is_leaving=is_leaving)
+            times = times + 1 if is_out and await self._is_removed() else 0
         raise _Rejoin
 
     async def _check_cluster_replaced(self) -> None:
@@ -438,11 +439,14 @@ class Member:
                 return await self._recovery.is_replaced(status.cid, besides=fellow_members(status))
         return False
 
-    async def _is_out_of_cluster(self) -> bool:
-        """Whether this member is disconnected, has left, or cannot start. A member that is still joining is not."""
+    async def _is_out_of_cluster(self, *, is_leaving: bool) -> bool:
+        """Whether this member is disconnected, has left, or cannot start.
+
+        One that is still joining counts only if it is to leave, because the cluster then blocks its address.
+        """
         with suppress(OvsdbError, OSError):
             status = await self.status()
-            return not status.is_serving and status.status != "joining cluster"
+            return not status.is_serving and (is_leaving or status.status != "joining cluster")
         with suppress(OvsdbError, OSError):
             return await self._has_left()
         return not self._kept.up.is_set()
