@@ -231,7 +231,7 @@ groups:
           page: docs/runbooks/OvenbirdChangesLost.md
 
       - alert: OvenbirdBackupOld
-        expr: time() - max without (instance, host) (ovenbird_backup_newest_timestamp_seconds) > 3 * 3600
+        expr: min without (instance, host) (abs(time() - ovenbird_backup_newest_timestamp_seconds)) > 3 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -242,7 +242,7 @@ groups:
       - alert: OvenbirdBackupExport
         expr: |
           max without (instance) (ovenbird_backup_export_failed) == 1
-            or time() - max without (instance) (ovenbird_backup_exported_timestamp_seconds) > 3 * 3600
+            or min without (instance) (abs(time() - ovenbird_backup_exported_timestamp_seconds)) > 3 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:

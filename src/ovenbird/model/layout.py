@@ -297,6 +297,11 @@ class Layout:
         """The directory of this host's backups."""
         return self.state_dir / "backups"
 
+    @property
+    def backup_order(self) -> Path:
+        """The order in which those backups were made (`central.backups.directory`)."""
+        return self.state_dir / "backup-order.json"
+
     def recovery_failure(self, database: Database) -> Path:
         """Return the file that says why the last recovery failed. It is in /run, because the disk may be full."""
         return self.database_run(database).with_suffix(".not-recovered")

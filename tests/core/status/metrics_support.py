@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ovenbird.api.monitoring.local_stats import LocalStats
 from ovenbird.api.monitoring.metrics import CentralCollector, render_metrics
+from ovenbird.model.reports.facts import BackupReport
 from ovenbird.plan.status.assessment import evaluate_health
 from ovenbird.plan.status.observation import Snapshot
 
@@ -15,7 +16,7 @@ OWN = LocalStats(
     name="c1",
     file_bytes={"nb": 1000},
     free_bytes={"nb": 5_000_000},
-    backup_s=999_000,
+    backups=BackupReport(made_s=999_000),
     expiry_s={"ca": 2e9, "host": 1.9e9},
 )
 

@@ -123,6 +123,22 @@ def test_port_keeps_its_dynamic_mac_address(addresses, wanted):
     assert insert["row"]["addresses"] == wanted
 
 
+@pytest.mark.parametrize(
+    ("table", "kind", "options"),
+    [
+        ("Logical_Switch_Port", "l2gateway", {"l2gateway-chassis": "gw1"}),
+        ("Logical_Switch_Port", "l2gateway", {"network_name": "physnet1"}),
+        ("Logical_Router_Port", "", {"requested-chassis": "gw1"}),
+    ],
+)
+def test_port_that_needs_a_missing_host_or_uplink_is_reported(table, kind, options):
+    insert = {"op": "insert", "table": table, "row": {"type": kind, "options": ["map", list(options.items())]}}
+    gateway = Host(name="gw1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}), uplinks={"physnet1": "eth1"})
+    (warning,) = missing_host_warnings([insert], Cluster(name="c", hosts=()))
+    assert all(name in warning for name in options.values())
+    assert missing_host_warnings([insert], Cluster(name="c", hosts=(gateway,))) == ()
+
+
 def test_missing_hosts_and_uplinks_are_reported():
     options = ["map", [["network_name", "physnet1"]]]
     found = plan_import(

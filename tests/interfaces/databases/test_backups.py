@@ -8,6 +8,7 @@ import json
 import os
 import stat
 import subprocess
+import time
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -18,14 +19,16 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.central.backups import backups
 from ovenbird.central.backups.backups import Backups, verify
-from ovenbird.central.backups.export import export_findings, export_pending, read_exports
+from ovenbird.central.backups.directory import SUFFIX
+from ovenbird.central.backups.export import backup_report, export_findings, export_pending, read_exports
 from ovenbird.central.backups.transfer import export
 from ovenbird.cli.databases.backup import make_first_backup
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
-from ovenbird.model.errors import Refused
+from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import CLIENT_MARK, UUID_MARK
+from ovenbird.plan.backups.retention import is_backup_due
 
 NETWORKS = """
 kind: Network
@@ -241,7 +244,7 @@ def exporting(tier: Central, tmp_path: Path):
     """A host with two backups, and a function that runs a backup command on it."""
     layout = Layout(tmp_path)
     for day in (1, 2):
-        file = layout.backups / f"a b_c1_2026-01-0{day}T000000Z{backups.SUFFIX}"
+        file = layout.backups / f"a b_c1_2026-01-0{day}T000000Z{SUFFIX}"
         asyncio.run(Backups("test", "c1", tier.layout("c1")).make(file))
     layout.backup_command.parent.mkdir(parents=True)
     (tmp_path / "remote").mkdir()
@@ -264,7 +267,7 @@ def test_command_gets_the_newest_intact_backup_once_also_after_failures(exportin
     assert run("#!/bin/sh\necho password; exit 3").endswith("exited with status 3")
     assert "status 3" in next(export_findings(layout)).message
     assert "did not finish" in run("#!/bin/sh\nsleep 60 | cat", timeout_s=0.2)
-    damaged = layout.backups / f"a_c1_2026-01-03T000000Z{backups.SUFFIX}"
+    damaged = layout.backups / f"a_c1_2026-01-03T000000Z{SUFFIX}"
     damaged.write_bytes(b"damaged")
     assert "is not a valid backup" in run(copy)
     damaged.unlink()
@@ -282,9 +285,37 @@ def test_backlog_leaves_the_newest_backup_as_the_latest(exporting, tmp_path: Pat
 def test_backup_from_the_future_does_not_end_the_exports(exporting, tmp_path: Path) -> None:
     layout, run = exporting
     newest = max(layout.backups.iterdir())
-    (layout.backups / f"a_c1_2099-01-01T000000Z{backups.SUFFIX}").write_bytes(newest.read_bytes())
+    (layout.backups / f"a_c1_2099-01-01T000000Z{SUFFIX}").write_bytes(newest.read_bytes())
     assert run(f'#!/bin/sh\nbasename "$1" > {tmp_path}/latest\n') == ""
     assert (tmp_path / "latest").read_text().strip() == newest.name
+
+
+@pytest.mark.parametrize("days", [100, -3650])
+def test_backup_with_a_wrong_clock_deletes_none_and_the_next_one_is_the_latest(
+    tier: Central, monkeypatch: pytest.MonkeyPatch, days: int
+) -> None:
+    layout, real = tier.layout("c1"), time.time
+    own = Backups("test", "c1", layout)
+    first, _ = asyncio.run(own.make())
+    with monkeypatch.context() as wrong:
+        wrong.setattr(time, "time", lambda: real() + days * 86400)
+        second, _ = asyncio.run(own.make())
+    assert is_backup_due(own.times(), time.time())
+    third, about = asyncio.run(own.make())
+    assert list(own.times().values())[-3:] == [first, second, third]
+    assert backup_report(own, layout).made_s == about.made_s
+
+
+def test_backup_never_replaces_a_link_or_a_device(tier: Central, tmp_path: Path) -> None:
+    own = Backups("test", "c1", tier.layout("c1"))
+    with (tmp_path / "redirected").open("w") as redirected:
+        for name, target in {"stdout": f"/proc/self/fd/{redirected.fileno()}", "null": "/dev/null"}.items():
+            (tmp_path / name).symlink_to(target)
+            with pytest.raises(UserError, match="is not a regular file"):
+                asyncio.run(own.make(tmp_path / name))
+    (tmp_path / "latest").symlink_to(tmp_path / "redirected")
+    _, about = asyncio.run(own.make(tmp_path / "latest"))
+    assert ((tmp_path / "latest").is_symlink(), asyncio.run(verify(tmp_path / "redirected"))) == (True, about)
 
 
 def test_command_runs_only_if_root_alone_can_have_written_it(exporting, tmp_path: Path) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import json
 import subprocess
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 from tests.daemons.ovn_central import SCHEMAS, OvnCentral
@@ -18,6 +20,7 @@ from tests.interfaces.databases.transfer_support import BY_HAND, DEADLINE_S, DEC
 from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.central.backups.backups import Backups
+from ovenbird.central.backups.transfer import read
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.manifests.cluster_file import render_cluster
@@ -180,6 +183,19 @@ def test_raft_member_file_is_read_completely_or_refused(tier: Central, tmp_path:
 
 
 @pytest.mark.long
+def test_entries_that_raft_has_replaced_are_not_imported(tmp_path: Path) -> None:
+    """A leader without a quorum logs a change, and its successor later overwrites that entry."""
+    file = tmp_path / "member.db"
+    subprocess.run(["ovsdb-tool", "create-cluster", file, SCHEMAS / "ovn-nb.ovsschema", "unix:raft"], check=True)
+    with file.open("ab") as log:
+        for term, index, name in ((2, 2, "first"), (2, 3, "never"), (2, 4, "never-too"), (3, 3, "second")):
+            data = [None, {"Logical_Switch": {str(uuid4()): {"name": name}}}]
+            record = f"{json.dumps({'term': term, 'index': index, 'eid': str(uuid4()), 'data': data})}\n".encode()
+            log.write(f"OVSDB CLUSTER {len(record)} {hashlib.sha1(record).hexdigest()}\n".encode() + record)
+    rows = asyncio.run(read(str(file))).rows["Logical_Switch"]
+    assert sorted(row["name"] for row in rows.values()) == ["first", "second"]
+
+
 def test_source_that_is_not_a_northbound_database_is_refused(tier: Central, tmp_path: Path) -> None:
     (tmp_path / "text").write_text("hello")
     southbound = tier.layout("c1").database_file(Database.SB)

@@ -154,7 +154,10 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
     ),
     "BackupOld": (
         4 * 60,
-        {'backup_newest_timestamp_seconds{instance="a",host="c1"}': "0x2000"},
+        {
+            'backup_newest_timestamp_seconds{instance="a",host="c1"}': "0x2000",
+            'backup_newest_timestamp_seconds{instance="b",host="c2"}': f"{100 * 86400}x2000",  # its clock is ahead
+        },
         {
             'backup_newest_timestamp_seconds{instance="a",host="c1"}': "0x2000",
             'backup_newest_timestamp_seconds{instance="b",host="c2"}': f"{2 * 3600}x2000",

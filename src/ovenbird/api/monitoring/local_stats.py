@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.central.backups.backups import Backups
-from ovenbird.central.backups.export import Exports, read_exports
+from ovenbird.central.backups.export import Exports, backup_report, read_exports
 from ovenbird.central.databases.disks import free_bytes
 from ovenbird.model.cluster import KEY_FILES, Cluster, Database
 from ovenbird.model.layout import Layout
+from ovenbird.model.reports.facts import BackupReport
 from ovenbird.pki.ca import read_certificate
 
 
@@ -24,8 +25,7 @@ class LocalStats:
     """File size by database."""
     free_bytes: Mapping[str, int]
     """Free space on each database's file system."""
-    backup_s: int
-    """Unix time of the newest local backup; 0 if there is none."""
+    backups: BackupReport
     expiry_s: Mapping[str, int]
     """Unix time at which each certificate expires: `ca` for the CA, `host` for this host."""
     exports: Exports | None = None
@@ -43,7 +43,7 @@ def read_local_stats(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
         name=name,
         file_bytes=sizes,
         free_bytes=free,
-        backup_s=max(Backups(cluster.name, name, layout).times(), default=0),
+        backups=backup_report(Backups(cluster.name, name, layout), layout),
         expiry_s=read_expiry_s(cluster),
         exports=read_exports(layout),
     )

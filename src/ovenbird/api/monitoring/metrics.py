@@ -353,14 +353,14 @@ def _local_host(snapshot: Snapshot, own: LocalStats) -> Iterator[Metric]:
     yield each("disk_free_bytes", "Free space on the file system of a database file", own.free_bytes)
     yield each("log_entries", "Log entries in a database file since its last compaction", snapshot.log_entries)
     what = "Creation time of the newest backup on the scraped host; 0 if there is none"
-    yield _gauge("backup_newest_timestamp_seconds", what, ("host",), [((own.name,), own.backup_s)])
+    yield _gauge("backup_newest_timestamp_seconds", what, ("host",), [((own.name,), own.backups.made_s or 0)])
     exports = [own.exports] if own.exports else []
     what = "Creation time of the newest backup that the scraped host's backup command has accepted; 0 if there is none"
     yield _gauge(
         "backup_exported_timestamp_seconds",
         what,
         ("host",),
-        [((own.name,), max(one.made_s, default=0)) for one in exports],
+        [((own.name,), own.backups.exported_s or 0)] if exports else [],
     )
     what = "1 if the last run of the scraped host's backup command failed"
     yield _gauge("backup_export_failed", what, ("host",), [((own.name,), bool(one.error)) for one in exports])

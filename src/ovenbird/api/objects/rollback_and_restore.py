@@ -54,6 +54,7 @@ async def restore(
         attachments=[backup.attachments[port] for port in sorted(backup.attachments)],
         cause="restored a backup",
         marks=marks,
+        is_backup=True,
     )
     async with seeded(service.store, service.nb, service.sb, {} if dry_run else southbound) as about_keys:
         outcome = await revert(service, earlier, dry_run=dry_run, force=force)

@@ -140,7 +140,7 @@ class StatusReporter:
             "pause": cluster_pause(service),
             "operations": open_operations(service),
             "backup": {"host": service.node, "made_s": own.made_s},
-            "backups": cluster_backups(reported | {service.node: own}, {service.node, *snapshot.reports}),
+            "backups": cluster_backups(reported | {service.node: own}, {service.node, *snapshot.reports}, time.time()),
         }
         return render_summary(snapshot, health, {host.name: host.address for host in service.cluster.hosts}, activity)
 

@@ -21,6 +21,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from ovenbird.central.backups.directory import backup_file, record_and_prune, stored_backups, unused_time_s
 from ovenbird.central.databases.consistency import is_inconsistent
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
@@ -33,7 +34,7 @@ from ovenbird.model.records.marks import TABLE as RECORDS
 from ovenbird.model.records.marks import UUID_MARK, all_marks, reads_tables
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
-from ovenbird.plan.backups.retention import expired_backups, is_backup_due
+from ovenbird.plan.backups.retention import is_backup_due
 from ovenbird.plan.backups.sb_seed import SEEDED_COLUMNS
 from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.atomic_file import make_directory, move_into_place
@@ -49,12 +50,10 @@ CHECK_INTERVAL_S = 60.0
 TOOL_S = 300.0
 PROBE_S = 10.0
 FORMAT = 1
-SUFFIX = ".ovenbird-backup.tar.gz"
 METADATA_FILE = "about.json"
 UNPACKED_PREFIX = "ovenbird-backup-"
 _CONTENT = (METADATA_FILE, *(f"{database.short}.db" for database in Database))
 _LATEST_S = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
-_NAME_TIME = "%Y-%m-%dT%H%M%SZ"
 DECLARED_TABLES = {
     "Object": ("kind", "name", "spec", "assigned", "revision"),
     "Batch": ("revision", "part", "objects"),
@@ -116,15 +115,8 @@ class Backups:
                 await asyncio.sleep(FIRST_S)
 
     def times(self) -> dict[int, Path]:
-        """Return the backups on this host by creation time."""
-        found = {}
-        for file in self._layout.backups.glob(f"*{SUFFIX}"):
-            try:
-                made = datetime.strptime(f"{file.name.removesuffix(SUFFIX).rpartition('_')[2]}+0000", f"{_NAME_TIME}%z")
-            except ValueError:
-                continue  # not one of our backups
-            found[round(made.timestamp())] = file
-        return dict(sorted(found.items()))
+        """Return the backups on this host by creation time, in the order in which they were made."""
+        return {backup.made_s: self._layout.backups / backup.name for backup in stored_backups(self._layout)}
 
     @contextmanager
     def scratch_directory(self) -> Iterator[Path]:
@@ -138,9 +130,8 @@ class Backups:
 
         Raises OvenbirdError or OSError on failure, and leaves no partial file.
         """
-        made_s = int(time.time())
-        name = f"{self._cluster}_{self._host}_{datetime.fromtimestamp(made_s, UTC).strftime(_NAME_TIME)}{SUFFIX}"
-        file = to or self._layout.backups / name
+        made_s = int(time.time()) if to else unused_time_s(self._layout, int(time.time()))
+        file = _replaceable(to) if to else backup_file(self._layout, self._cluster, self._host, made_s)
         make_directory(file.parent)
         self._check_disk_space(file.parent)
         with tempfile.TemporaryDirectory(dir=file.parent, prefix=".making-") as directory:
@@ -156,9 +147,7 @@ class Backups:
             await asyncio.to_thread(move_into_place, archive, file)
         _log.info(BACKUP_MADE, extra={"file": str(file), "revision": metadata.revision, "bytes": file.stat().st_size})
         if to is None:
-            times = self.times()
-            for at_s in expired_backups(times, made_s):
-                times[at_s].unlink(missing_ok=True)
+            await asyncio.to_thread(record_and_prune, self._layout, file, made_s, metadata.cluster_uuid)
         return file, metadata
 
     async def _copy(self, database: Database, file: Path) -> None:
@@ -194,6 +183,22 @@ class Backups:
                 subject=str(directory),
                 hint="free disk space, or write to another disk with `ovenbird backup create FILE`",
             )
+
+
+def _replaceable(target: Path) -> Path:
+    """Return the file that a backup may replace, which for a symbolic link is its target. Raises UserError."""
+    if target.exists() and (not target.is_file() or _is_descriptor(target)):
+        hint = "name a file, or use `ovenbird backup create -` to write to the standard output"
+        raise UserError(f"{target} is not a regular file", subject=str(target), hint=hint)
+    return target.resolve() if target.is_symlink() else target
+
+
+def _is_descriptor(path: Path) -> bool:
+    """Whether a path is a link such as /dev/stdout. It may lead to a regular file, which the shell has open."""
+    if not path.is_symlink():
+        return False
+    directory = path.parent.resolve()
+    return directory.is_relative_to("/proc") or _is_descriptor(directory / path.readlink())
 
 
 def _pack(directory: Path, archive: Path) -> None:

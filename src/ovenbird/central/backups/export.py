@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from pathlib import Path
 
 from ovenbird.central.backups.backups import Backups, verify
@@ -26,6 +27,7 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.reports.facts import BackupReport
 from ovenbird.model.reports.sections import HostFinding
 from ovenbird.model.untrusted_json import read_object
+from ovenbird.plan.backups.retention import latest_time_s
 from ovenbird.process.atomic_file import read_or_empty, write_atomically
 
 EXPORTED, EXPORT_FAILED = "backup.exported", "backup.export_failed"
@@ -40,7 +42,7 @@ class Exports:
     """The results of the command."""
 
     made_s: tuple[int, ...] = ()
-    """The creation times of the retained backups that it has accepted."""
+    """The creation times of the retained backups that it has accepted, in the order in which they were made."""
     error: str = ""
     """Why the last attempt failed. The command's output may have credentials, so only the host's log gets it."""
 
@@ -54,15 +56,15 @@ def read_exports(layout: Layout) -> Exports | None:
 
 def backup_report(backups: Backups, layout: Layout) -> BackupReport:
     """Return the newest backup of this host, and the newest one that has left the site."""
-    exports = read_exports(layout) or Exports()
-    return BackupReport(made_s=max(backups.times(), default=None), exported_s=max(exports.made_s, default=None))
+    exports, now_s = read_exports(layout) or Exports(), time.time()
+    return BackupReport(made_s=latest_time_s(backups.times(), now_s), exported_s=latest_time_s(exports.made_s, now_s))
 
 
 def export_findings(layout: Layout) -> Iterator[HostFinding]:
     """Yield a warning for the status if backups do not leave the site."""
     if (found := read_exports(layout)) is not None and found.error:
         yield HostFinding(message=f"backups are not copied off site: {found.error}; see `journalctl -u ovenbird` there")
-    elif found is not None and found.made_s and time.time() - max(found.made_s) > OLD_S:
+    elif found is not None and found.made_s and abs(time.time() - found.made_s[-1]) > OLD_S:
         yield HostFinding(message=f"the newest backup that was copied off site is over {OLD_S // 3600} hours old")
 
 
@@ -87,21 +89,20 @@ async def export_pending(backups: Backups, layout: Layout, timeout_s: float = TI
     damaged: dict[int, str] = {}
     while (before := read_exports(layout)) is not None:
         files = backups.times()
-        # A backup from the future, made while the clock was wrong, must not hold back those that follow it.
-        accepted_s = max((made_s for made_s in before.made_s if made_s <= time.time()), default=-1)
-        pending = {made_s for made_s in files if made_s > accepted_s} - {*before.made_s, *damaged}
-        now, is_over = replace(before, error="; ".join(damaged.values())), not pending
+        unsent = takewhile(lambda made_s: made_s not in before.made_s, reversed(files))
+        pending = latest_time_s(reversed([made_s for made_s in unsent if made_s not in damaged]), time.time())
+        now, is_over = replace(before, error="; ".join(damaged.values())), pending is None
         try:
             command = _trusted(layout)
-            if pending:
-                await verify(file := files[max(pending)], limit_mib=ANY_SIZE_MIB)
+            if pending is not None:
+                await verify(file := files[pending], limit_mib=ANY_SIZE_MIB)
                 await _run(command, file, timeout_s)
                 _log.info(EXPORTED, extra={"file": str(file)})
-                now = replace(now, made_s=tuple(sorted(files.keys() & {*before.made_s, max(pending)})))
+                now = replace(now, made_s=tuple(made_s for made_s in files if made_s in (*before.made_s, pending)))
         except OvenbirdError as error:
             _log.error(EXPORT_FAILED, extra={"error": error.message, "output": error.evidence})
             now, is_over = replace(now, error=error.message), error.code != "bad_backup"
-            damaged[max(pending, default=0)] = error.message
+            damaged[pending or 0] = error.message
         except OSError as error:
             now, is_over = replace(now, error=f"{layout.backup_command} cannot run: {error.strerror}"), True
         if now != before:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.central.backups.backups import Unpacked, unpack
+from ovenbird.central.raft.log import drop_replaced_entries
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, UserError
 from ovenbird.model.layout import Layout
@@ -164,6 +165,7 @@ async def _standalone(source: str, file: Path) -> Path:
     ovsdb-tool 3.1.0 ignores schema changes after the last snapshot in the log (fixed by 5575539f6).
     """
     alone = file.with_name("alone.db")
+    await asyncio.to_thread(drop_replaced_entries, file)
     await run("ovsdb-tool", "cluster-to-standalone", str(alone), str(file), timeout_s=TOOL_S)
     meant, found = await asyncio.to_thread(lambda: (_last_schema(file), _last_schema(alone)))
     if meant != found:

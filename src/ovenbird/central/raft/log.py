@@ -7,7 +7,6 @@ compaction, the file therefore shows that committed entries were replaced, and s
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 import mmap
 import os
@@ -20,18 +19,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ovenbird.central.databases.frames import EDGE_BYTES, FrameReader, parse_record
 from ovenbird.plan.raft.lineage import Lineage, Span
 from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import run
 
 EID_DIGITS = 8
-_CHUNK_BYTES = 2**20
-_READ_AHEAD_BYTES = 2**16
-_EDGE_BYTES = 4096
-"""A longer record is not parsed: the keys besides its data are within this distance of its ends."""
-_FRAME = re.compile(rb"OVSDB CLUSTER (\d{1,12}) ([0-9a-f]{40})\n")
 _COMMANDS = {"name": "db-name", "local_address": "db-local-address", "cluster_id": "db-cid", "server_id": "db-sid"}
-_FRAME_BYTES = 68
 _SCALAR = re.compile(rb'"(server_id|cluster_id|prev_index|prev_term|term|index|eid)":\s*(\d+|"[0-9a-f-]{36}")')
 
 
@@ -110,7 +104,7 @@ class RaftLog:
 
     def changes(self, entry: Entry) -> tuple[bool, dict[str, Any]]:
         """Return whether an entry replaces the whole content, and its rows by table and UUID. None deletes a row."""
-        record = _parse(b"".join(_Reader(self._fd).chunks(entry.offset, entry.size_bytes)))
+        record = _Reader(self._fd).record(entry.offset, entry.size_bytes)
         schema, tables = record.get("data") or record.get("prev_data") or (None, None)
         return schema is not None, {name: rows for name, rows in (tables or {}).items() if not name.startswith("_")}
 
@@ -120,14 +114,12 @@ class RaftLog:
 
     def copy_to(self, file: Path, *, uncommit_from: int = 0) -> None:
         """Write a copy, without the records that say that the entry `uncommit_from` or a later one is committed."""
-        temporary, start, reader = file.with_name(f"{file.name}.new"), 0, _Reader(self._fd)
+        temporary, reader = file.with_name(f"{file.name}.new"), _Reader(self._fd)
         temporary.touch(mode=stat.S_IMODE(os.fstat(self._fd).st_mode))
         with temporary.open("wb") as copy:
-            while (found := reader.record_at(start)) is not None:
-                record, offset, size_bytes = found
+            for record, start, size_bytes in reader.records():
                 if not record.get("commit_index", 0) >= uncommit_from > 0:
-                    copy.writelines(reader.chunks(start, offset + size_bytes - start))
-                start = offset + size_bytes
+                    copy.writelines(reader.chunks(start, size_bytes))
         move_into_place(temporary, file)
 
     def _read_header(self, record: dict[str, Any], offset: int, size_bytes: int) -> None:
@@ -154,50 +146,30 @@ class RaftLog:
         return entry
 
 
-class _Reader:
-    """One pass over a file. It reads ahead, because each system call makes a thread wait for the interpreter lock."""
-
-    def __init__(self, fd: int) -> None:
-        self._fd = fd
-        self._start, self._buffer = 0, b""
-
+class _Reader(FrameReader):
     def record_at(self, start: int) -> tuple[dict[str, Any], int, int] | None:
-        """Return a record, without its data if that is large, and the offset and size of its JSON."""
-        frame = _FRAME.match(self._read(start, _FRAME_BYTES))
-        if frame is None:
+        """Return a record, and the offset and size of its JSON.
+
+        A long record is returned without its data. Its other keys are near its ends.
+        """
+        if (frame := self.frame_at(start)) is None:
             return None
-        offset, size_bytes = start + frame.end(), int(frame[1])
-        digest, head, tail = hashlib.sha1(usedforsecurity=False), b"", b""
-        for chunk in self.chunks(offset, size_bytes):
-            digest.update(chunk)
-            head += chunk[: _EDGE_BYTES - len(head)]  # a chunk is short while the server is writing the record
-            tail = (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
-        if digest.hexdigest() != frame[2].decode():
-            return None
-        if size_bytes <= _EDGE_BYTES:
-            return _parse(head), offset, size_bytes
+        offset, size_bytes, head, tail = frame
+        if size_bytes <= EDGE_BYTES:
+            return parse_record(head), offset, size_bytes
         if not start and (header := _without_snapshot(head, tail)):
             return header, offset, size_bytes
         # An entry's data is an array, whose rows could have columns with these names. A header's keys are unique.
         edges = head.partition(b"[")[0] + tail.rpartition(b"]")[2] if start else head + tail
         return {key.decode(): json.loads(value) for key, value in _SCALAR.findall(edges)}, offset, size_bytes
 
-    def chunks(self, offset: int, size_bytes: int) -> Iterator[bytes]:
-        """Yield a range of the file, as far as it exists."""
-        end = offset + size_bytes
-        while offset < end and (chunk := self._read(offset, min(_CHUNK_BYTES, end - offset))):
-            offset += len(chunk)
-            yield chunk
-
-    def _read(self, offset: int, size_bytes: int) -> bytes:
-        if not self._start <= offset <= self._start + len(self._buffer) - size_bytes:
-            self._start, self._buffer = offset, os.pread(self._fd, max(size_bytes, _READ_AHEAD_BYTES), offset)
-        return self._buffer[offset - self._start : offset - self._start + size_bytes]
-
-
-def _parse(record: bytes) -> dict[str, Any]:
-    """Parse a record. The server does not check that a transaction's comment is UTF-8."""
-    return dict(json.loads(record.decode(errors="replace")))
+    def records(self) -> Iterator[tuple[dict[str, Any], int, int]]:
+        """Yield each record up to the first damaged one, with the offset and size of its frame."""
+        start = 0
+        while (found := self.record_at(start)) is not None:
+            record, offset, size_bytes = found
+            yield record, start, offset + size_bytes - start
+            start = offset + size_bytes
 
 
 def _without_snapshot(head: bytes, tail: bytes) -> dict[str, Any]:
@@ -205,8 +177,28 @@ def _without_snapshot(head: bytes, tail: bytes) -> dict[str, Any]:
     before, key, _ = head.partition(b'"prev_data":')
     for bracket in reversed(list(re.finditer(rb"\]", tail))) if key else ():
         with suppress(ValueError):  # the bracket is that of an IPv6 address
-            return _parse(before + key + b"null" + tail[bracket.end() :])
+            return parse_record(before + key + b"null" + tail[bracket.end() :])
     return {}
+
+
+def drop_replaced_entries(file: Path) -> None:
+    """Remove the entries that later ones have replaced from a copy of a file. Raises `OSError`.
+
+    `ovsdb-tool cluster-to-standalone` would apply them, although they were never committed.
+    """
+    temporary = file.with_name(f"{file.name}.new")
+    with file.open("rb") as source, temporary.open("wb") as copy:
+        reader, ranges, entries, end = _Reader(source.fileno()), {}, list[tuple[int, int]](), 0
+        for record, start, size_bytes in reader.records():
+            ranges[start], end = size_bytes, start + size_bytes
+            if start and "index" in record:
+                while entries and entries[-1][0] >= record["index"]:
+                    del ranges[entries.pop()[1]]
+                entries.append((record["index"], start))
+        ranges[end] = file.stat().st_size - end  # ovsdb-tool reports any damage
+        for start, size_bytes in ranges.items():
+            copy.writelines(reader.chunks(start, size_bytes))
+    temporary.replace(file)
 
 
 async def header_value(file: Path, key: str) -> str:

@@ -137,6 +137,7 @@ def admitted(
     joining: Collection[str] = (),
     capabilities: Capabilities,
     observed: Observed,
+    is_backup: bool = False,
 ) -> Admission:
     """Return the changes for these documents, once they have passed every check and the guard."""
     older = _without_router_failover(state) if any(document.kind == "Router" for document in documents) else []
@@ -159,6 +160,7 @@ def admitted(
             probed=observed.probed,
             host_addresses=host_addresses(cluster, documents),
             host_vlans=host_vlans(state),
+            is_backup=is_backup,
         ),
     )
     if admission.view is not None:
@@ -167,7 +169,7 @@ def admitted(
         )
         admission = replace(admission, warnings=(*admission.warnings, *about_hosts))
     _require_readers(state, documents, joining)
-    admission = _with_attached(state, cluster, documents, admission)
+    admission = _with_attached(state, cluster, documents, admission, is_backup=is_backup)
     if observed.guard is not None:
         observed.guard(admission)
     return admission
@@ -205,7 +207,7 @@ def _require_readers(state: DeclaredState, documents: Sequence[Document], joinin
 
 
 def _with_attached(
-    state: DeclaredState, cluster: Cluster, documents: Sequence[Document], admission: Admission
+    state: DeclaredState, cluster: Cluster, documents: Sequence[Document], admission: Admission, *, is_backup: bool
 ) -> Admission:
     """Add warnings about attached workloads to an admission. Raises UserError if a change conflicts with one."""
     if admission.view is None:
@@ -214,18 +216,20 @@ def _with_attached(
     def where(port: str) -> PortLocation | None:
         return where_plugged(state, cluster, port)
 
-    changes = admission.effective
+    changes, view = admission.effective, admission.view
     problems = list(
         unknown_hosts(changes, documents, frozenset(host.name for host in cluster.hosts if host.is_chassis))
     )
+    if is_backup:  # a host was removed after the port was accepted
+        admission, problems = replace(admission, warnings=(*admission.warnings, *problems)), []
     if state.attachments:
-        problems += misplaced_ports(changes, documents, where, admission.view)
+        problems += misplaced_ports(changes, documents, where, view)
     if problems:
         files = {document.file for document in documents}
         raise bad_input(files.pop() if len(files) == 1 else "", problems)
     if not state.attachments:
         return admission
-    left = manual_change_warnings(changes, where, state.inventory, admission.view, cluster.underlay_mtu)
+    left = manual_change_warnings(changes, where, state.inventory, view, cluster.underlay_mtu)
     return replace(admission, warnings=(*admission.warnings, *left))
 
 

@@ -37,6 +37,8 @@ class EarlierState:
     """The current revision, if the state was derived from it."""
     marks: Mapping[str, str] = field(default_factory=dict)
     """Marks to set."""
+    is_backup: bool = False
+    """Whether to restore objects even if they need hosts, zones or uplinks that the cluster lacks."""
 
 
 class Overtaken(Timeout):
@@ -68,6 +70,7 @@ def revert(
         deleted=[key for key, old in objects.items() if old is None and state.inventory.get(key) is not None],
         capabilities=capabilities,
         observed=proposals.Observed(guard=guard),
+        is_backup=earlier.is_backup,
     )
     assert admission.view is not None
     wanted = {each.port: each for each in earlier.attachments if each.port not in state.attachments}

@@ -332,6 +332,10 @@ class Withheld:
     """Whether only maintenance mode keeps the agent from starting it."""
 
 
+CLOCK_SKEW_S = 300
+"""A backup that is further in the future was made with a wrong clock."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupReport:
     """The backups of a central host. Times are Unix seconds, and None if there is no such backup."""

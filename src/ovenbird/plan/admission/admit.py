@@ -69,6 +69,8 @@ class AdmissionContext:
     """See `Site.host_vlans`."""
     offers_bfd: bool = True
     """Whether all hosts support active-active routers that fail over by BFD."""
+    is_backup: bool = False
+    """Whether the objects are from a backup, which must not be refused for what the hosts lack."""
 
 
 UNKNOWN = AdmissionContext()
@@ -111,7 +113,7 @@ def admit(
         assigned = retained_assignment(old, spec, draft, offers_bfd=around.offers_bfd)
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
     reassigned = _release_stale_assignments(base, draft, changing, revision)
-    found = Findings(draft, changing)
+    found = Findings(draft, changing, is_backup=around.is_backup)
     check_empty_lists(base, draft, changing, found)
     check_split_rules(base, changing, found)
     objects = ObjectChecks(
@@ -255,7 +257,7 @@ def _check_link_local(base: Inventory, changing: Mapping[Key, Document], found: 
         if isinstance(spec, Network) and spec.cidr != before and parse_subnet(spec.cidr).overlaps(_LINK_LOCAL):
             message = f"{spec.cidr} overlaps the link-local range {_LINK_LOCAL}, which is not routable"
             hint = "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"
-            found.problem(message, FieldRef(key, ("cidr",)), hint=hint)
+            found.unmet(message, FieldRef(key, ("cidr",)), hint=hint)
 
 
 def _check(

@@ -63,7 +63,7 @@ class RoutedChecks:
         return self.view.users(key) if key.kind == "ExternalNetwork" else ()
 
     def _problem(self, message: str, place: FieldRef, hint: str) -> None:
-        self.found.problem(message, place, hint=hint)
+        self.found.unmet(message, place, hint=hint)
 
     def _external(self, key: Key, spec: ExternalNetwork) -> None:
         if spec.vlan is not None:

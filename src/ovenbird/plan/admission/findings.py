@@ -30,9 +30,10 @@ class FieldRef(NamedTuple):
 class Findings:
     """The problems and warnings of one request."""
 
-    def __init__(self, view: InventoryView, changing: Mapping[Key, Document]) -> None:
+    def __init__(self, view: InventoryView, changing: Mapping[Key, Document], *, is_backup: bool = False) -> None:
         self.problems: list[Problem] = []
         self.warnings: list[Problem] = []
+        self._is_backup = is_backup
         self._view = view
         self._changing = changing
         self._order = {key: at for at, key in enumerate(changing)}
@@ -48,6 +49,14 @@ class Findings:
     def problem(self, message: str, *places: FieldRef, hint: str = "") -> None:
         """Record a problem about the object of the first field."""
         self.problems.append(self._at(message, places, hint))
+
+    def unmet(self, message: str, *places: FieldRef, hint: str = "") -> None:
+        """Record that the hosts lack something that an object needs.
+
+        Hosts change after objects are accepted, so a backup can have this state. Its restore only gets a warning.
+        """
+        record = self.warn if self._is_backup else self.problem
+        record(message, *places, hint=hint)
 
     def warn(self, message: str, *places: FieldRef, hint: str = "") -> None:
         """Record a warning about something that is accepted but probably unintended."""

@@ -88,7 +88,7 @@ class GatewayChecks:
             if self.zones is not None and zone not in self.zones:
                 there = f"gateways are in: {', '.join(sorted(self.zones))}" if self.zones else "no gateway has a zone"
                 hint = did_you_mean(zone, self.zones) or "set 'zone' on the gateway hosts"
-                self.found.problem(
+                self.found.unmet(
                     f"no gateway is in zone {zone!r}; {there}", FieldRef(key, ("gateways", "zones", at)), hint=hint
                 )
         external = self.view.spec(ExternalNetwork, spec.external.network)
@@ -163,7 +163,7 @@ class GatewayChecks:
             message += " exist" if there != 1 else " exists"
             other_mode = 'use mode "active-standby"' + (" and remove 'active'" if spec.gateways.active else "")
             hint = f"set 'active' to at most {there}" if there > 1 else other_mode
-            self.found.problem(message, FieldRef(key, ("gateways", "active")), FieldRef(key, _MODE), hint=hint)
+            self.found.unmet(message, FieldRef(key, ("gateways", "active")), FieldRef(key, _MODE), hint=hint)
         elif there == 1:
             message = f"only one gateway has an uplink to {physnet}, so the router cannot fail over"
             self.found.warn(message, FieldRef(key, _MODE))

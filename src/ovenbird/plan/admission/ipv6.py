@@ -102,7 +102,7 @@ class Ipv6Checks:
             # The OpenFlow groups of older OVN hash the IPv4 fields, which IPv6 packets lack (ovs-ofctl dump-groups).
             message = 'affinity "client" does not work with IPv6: OVN before 25.03 sends all clients to one target'
             hint = "remove affinity, or use a separate load balancer without affinity for address6"
-            self.found.problem(message, FieldRef(key, ("affinity",)), FieldRef(key, path), hint=hint)
+            self.found.unmet(message, FieldRef(key, ("affinity",)), FieldRef(key, path), hint=hint)
         for name in target_ports(spec):
             port = self.view.spec(Port, name)
             network = self.view.spec(Network, port.network) if port else None
@@ -116,7 +116,7 @@ class Ipv6Checks:
                 "an internal load balancer cannot have address6: OVN before 23.09 does not answer neighbor "
                 "solicitations for it"
             )
-            self.found.problem(message, place, hint="remove address6, or upgrade OVN")
+            self.found.unmet(message, place, hint="remove address6, or upgrade OVN")
         if address == router_address6(prefix):
             message = f"{address} is the gateway address of {network}"
             self.found.problem(message, place, FieldRef(network, ("cidr6",)), hint="choose another address")

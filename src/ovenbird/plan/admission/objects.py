@@ -126,7 +126,7 @@ class ObjectChecks:
                 f"mtu {spec.mtu} plus {GENEVE_OVERHEAD_BYTES} bytes of Geneve overhead exceeds the underlay MTU "
                 f"{self.underlay_mtu}"
             )
-            self.found.problem(message, FieldRef(key, ("mtu",)), hint=f"use at most {max_mtu}, which is the default")
+            self.found.unmet(message, FieldRef(key, ("mtu",)), hint=f"use at most {max_mtu}, which is the default")
 
     def _groups(self, key: Key, groups: Sequence[str]) -> None:
         for at, name in enumerate(groups):
@@ -140,7 +140,7 @@ class ObjectChecks:
         if physnet not in self.physnets:
             hint = did_you_mean(physnet, self.physnets) or "no host has an uplink configured"
             known = f"; hosts have uplinks to: {', '.join(sorted(self.physnets))}" if self.physnets else ""
-            self.found.problem(f"unknown physnet {physnet!r}{known}", FieldRef(key, ("physnet",)), hint=hint)
+            self.found.unmet(f"unknown physnet {physnet!r}{known}", FieldRef(key, ("physnet",)), hint=hint)
 
     def _gateway(self, key: Key, gateway: str, subnet: Subnet) -> None:
         place = FieldRef(key, ("gateway",))

@@ -1,32 +1,65 @@
-"""When to make backups, and which to keep: all of the last day, then one per day, then one per week. Pure."""
+"""When to make backups, and which to keep. Pure.
+
+The clock may be wrong, so backups are ordered and counted by their creation, not by their times. Each belongs to a
+*slot*, which stands for an hour of operation: the clock can begin the next slot, but cannot skip any.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from ovenbird.model.reports.facts import CLOCK_SKEW_S
 
 EVERY_S = 3600
 SECOND_S = 300
-DAY_S = 24 * 3600
-HOURLY_S = DAY_S
-DAILY_S = 14 * DAY_S
-WEEKLY_S = 12 * 7 * DAY_S
+NEWEST = 24
+PERIODS = ((1, 24), (24, 14), (7 * 24, 12))
+"""The length of a period in slots, and how many periods keep their last backup."""
 
 
-def is_backup_due(made_s: Collection[int], now_s: float) -> bool:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredBackup:
+    """A backup in a host's backup directory."""
+
+    name: str
+    made_s: int
+    slot: int
+    cluster_uuid: str = ""
+    """Empty if the file was found in the directory, without a record."""
+
+
+def found_backup(name: str, made_s: int) -> StoredBackup:
+    """Return the record of a backup of which only the file is known."""
+    return StoredBackup(name=name, made_s=made_s, slot=made_s // EVERY_S)
+
+
+def with_backup(stored: Sequence[StoredBackup], name: str, made_s: int, cluster_uuid: str) -> list[StoredBackup]:
+    """Return the backups, oldest first, with a new one."""
+    slot = made_s // EVERY_S
+    if stored:
+        is_next_hour = slot != stored[-1].made_s // EVERY_S
+        slot = stored[-1].slot + is_next_hour
+    return [*stored, StoredBackup(name=name, made_s=made_s, slot=slot, cluster_uuid=cluster_uuid)]
+
+
+def latest_time_s(made_s: Iterable[int], now_s: float) -> int | None:
+    """Return the last of these creation times that is not in the future."""
+    return next((at_s for at_s in reversed(list(made_s)) if at_s <= now_s + CLOCK_SKEW_S), None)
+
+
+def is_backup_due(made_s: Iterable[int], now_s: float) -> bool:
     """Whether to make a backup. The second one follows sooner, because the one that `init` makes has no networks."""
-    return now_s - max(made_s, default=0) >= (EVERY_S if len(made_s) > 1 else SECOND_S)
+    times_s = list(made_s)
+    interval_s = EVERY_S if len(times_s) > 1 else SECOND_S
+    return not times_s or not -CLOCK_SKEW_S <= now_s - times_s[-1] < interval_s
 
 
-def expired_backups(made_s: Iterable[int], now_s: int) -> set[int]:
-    """Return the times of the backups to delete. The first backup of each day and week is kept longest."""
-    kept: set[tuple[str, int]] = set()
-    expired: set[int] = set()
-    for at_s in sorted(made_s):
-        age_s = now_s - at_s
-        if age_s <= HOURLY_S:
-            continue
-        period = ("day", at_s // DAY_S) if age_s <= DAILY_S else ("week", at_s // (7 * DAY_S))
-        if age_s > WEEKLY_S or period in kept:
-            expired.add(at_s)
-        kept.add(period)
-    return expired
+def expired_backups(stored: Sequence[StoredBackup]) -> list[StoredBackup]:
+    """Return the backups to delete after the last one was made. Those of an earlier cluster are all kept."""
+    own = [backup for backup in stored if backup.cluster_uuid in ("", stored[-1].cluster_uuid)]
+    kept = set(own[-NEWEST:])
+    for slots, count in PERIODS:
+        last_of_period = {backup.slot // slots: backup for backup in own}
+        kept.update(list(last_of_period.values())[-count:])
+    return [backup for backup in own if backup not in kept]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from ovenbird.model.reports.facts import BackupReport
+from ovenbird.model.reports.facts import CLOCK_SKEW_S, BackupReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,13 +26,15 @@ class ClusterBackups:
     """The latest one that was copied off site."""
 
 
-def cluster_backups(reports: Mapping[str, BackupReport], up: Collection[str]) -> ClusterBackups:
+def cluster_backups(reports: Mapping[str, BackupReport], up: Collection[str], now_s: float) -> ClusterBackups:
     """Return the latest backups. A backup on a host that is not `up` is out of reach, but its copy is not."""
     made = {host: report.made_s for host, report in reports.items() if host in up}
     exported = {host: report.exported_s for host, report in reports.items()}
-    return ClusterBackups(latest=_newest(made), off_site=_newest(exported))
+    return ClusterBackups(latest=_newest(made, now_s), off_site=_newest(exported, now_s))
 
 
-def _newest(times_s: Mapping[str, int | None]) -> BackupOnHost | None:
+def _newest(times_s: Mapping[str, int | None], now_s: float) -> BackupOnHost | None:
+    """Return the newest backup. A host whose clock is ahead must not hide that all backups have stopped."""
     backups = (BackupOnHost(host=host, made_s=made_s) for host, made_s in sorted(times_s.items()) if made_s is not None)
-    return max(backups, key=lambda backup: backup.made_s, default=None)
+    plausible = (backup for backup in backups if backup.made_s <= now_s + CLOCK_SKEW_S)
+    return max(plausible, key=lambda backup: backup.made_s, default=None)

@@ -28,6 +28,16 @@ def missing_host_warnings(operations: Iterable[Mapping[str, Any]], cluster: Clus
             f"gateway routers are on chassis that this cluster lacks: {_joined(pinned)}; join their hosts with "
             "`--chassis NAME`, or change options:chassis of these routers"
         )
+    if bridged := _option_values(rows, "Logical_Switch_Port", "l2gateway-chassis") - chassis:
+        warnings.append(
+            f"l2gateway ports are on chassis that this cluster lacks: {_joined(bridged)}; join their hosts with "
+            "`--chassis NAME`, or change options:l2gateway-chassis of these ports"
+        )
+    if bound := _option_values(rows, "Logical_Router_Port", "requested-chassis", "redirect-chassis") - chassis:
+        warnings.append(
+            f"router ports are on chassis that this cluster lacks: {_joined(bound)}; join their hosts with "
+            "`--chassis NAME`, or change the options of these ports"
+        )
     hostnames = {host.hostname or host.name for host in cluster.hosts}
     if requested := _option_values(rows, "Logical_Switch_Port", "requested-chassis") - chassis - hostnames:
         warnings.append(
@@ -46,8 +56,9 @@ def _listed_gateways(rows: Rows) -> set[str]:
     return {row.get("chassis_name", "").removeprefix(REMOVED_PREFIX) for row in members}
 
 
-def _option_values(rows: Rows, wanted_table: str, option: str) -> set[str]:
-    texts = (pairs(row, "options").get(option, "") for table, row in rows if table == wanted_table)
+def _option_values(rows: Rows, wanted_table: str, *options: str) -> set[str]:
+    settings = (pairs(row, "options") for table, row in rows if table == wanted_table)
+    texts = (values.get(option, "") for values in settings for option in options)
     return {name for text in texts for name in text.split(",") if name}
 
 
@@ -64,5 +75,5 @@ def _joined(names: Iterable[str]) -> str:
 
 
 def _physnet(table: str, row: Mapping[str, Any]) -> str:
-    is_localnet = table == "Logical_Switch_Port" and row.get("type") == "localnet"
-    return pairs(row, "options").get("network_name", "") if is_localnet else ""
+    is_physical = table == "Logical_Switch_Port" and row.get("type") in ("localnet", "l2gateway")
+    return pairs(row, "options").get("network_name", "") if is_physical else ""

@@ -15,11 +15,13 @@ _IP_MTU_DISCOVER, _IP_PMTUDISC_DO = 10, 2
 
 
 def is_local(address: str) -> bool:
-    """Whether this host can listen on the address."""
+    """Whether this host has the address."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((address, 0))
+            if family == socket.AF_INET:  # with ip_nonlocal_bind, any address can be bound, but this option checks it
+                probe.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton(address))
         except OSError:
             return False
     return True
