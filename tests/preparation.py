@@ -26,7 +26,7 @@ from tests.hosts.images import (
 from tests.hosts.network_managers import MANAGERS
 from tests.hosts.pacemaker_commands_support import TOOLS as PACEMAKER_TOOLS
 from tests.hosts.package_contents_support import TOOLS
-from tests.hosts.package_upgrade_support import BEFORE_RELEASE, EARLIER
+from tests.hosts.package_upgrade_support import BEFORE_RELEASE, EARLIER, LAST_RELEASE
 from tests.hosts.pair import packages_of
 from tests.hosts.upgrade_support import NEXT
 from tests.interfaces.monitoring.dashboard_support import grafana_types
@@ -55,6 +55,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "conversion failover_times manual pacemaker production_layout": lambda _: _pair("bookworm"),
     "debian13": lambda _: root_with_tools("trixie"),
     "fencing two_hosts two_hosts_traffic": _pair,
+    "two_hosts_upgrade": lambda release: (_pair(release), of_commit(LAST_RELEASE, release)),
     "fencing_packages": lambda _: fencing_packages_support.root(),
     "guests": lambda _: _host("trixie", *guests_support.PACKAGES),
     "host_network_address": lambda _: _host("bookworm", *SSH_ON_ETH0),

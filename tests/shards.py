@@ -122,6 +122,7 @@ _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_r
 _DATABASES = _files(
     "lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker databases/outdated_copy"
 )
+_ACKNOWLEDGED = _files("lab", "databases/acknowledged")
 _REPAIRS = _files(
     "lab", "cluster/status/causes cluster/hosts/internals cluster/hosts/repairs databases/repairs hosts/failing_tasks"
 )
@@ -188,7 +189,16 @@ CI = (
     Shard(name="ci-interfaces", paths=("tests/interfaces/",), is_ci=True),
     Shard(
         name="ci-labs",
-        paths=_GATEWAYS + _FOREIGN + _MEMBERSHIP + _SCALE + _RECOVERY + _CERTIFICATES + _DATABASES + _REPAIRS + _LABS,
+        paths=_GATEWAYS
+        + _FOREIGN
+        + _MEMBERSHIP
+        + _SCALE
+        + _RECOVERY
+        + _CERTIFICATES
+        + _DATABASES
+        + _ACKNOWLEDGED
+        + _REPAIRS
+        + _LABS,
         is_ci=True,
     ),
     Shard(name="ci-features", paths=_FEATURES + _DIFFERENTIAL + _DRIFT, is_ci=True),
@@ -211,6 +221,7 @@ OTHERS = (
     Shard(name="lab-recovery", paths=_RECOVERY),
     Shard(name="lab-certificates", paths=_CERTIFICATES),
     Shard(name="lab-databases", paths=_DATABASES),
+    Shard(name="lab-acknowledged", paths=_ACKNOWLEDGED),
     Shard(name="lab-faults", paths=_LABS),
     Shard(name="lab-repairs", paths=_REPAIRS),
     Shard(name="lab-problems", paths=_files("lab/cluster", "status/one_problem")),
@@ -256,6 +267,7 @@ OTHERS = (
     replace(_hosts("ifupdown", "host_network_managers", "[ifupdown"), is_mostly_idle=True),
     replace(_hosts("network-managers", "host_network_managers", "[networkd", "[netplan", "[nm-"), is_mostly_idle=True),
     _hosts("active-backup", "two_hosts"),
+    _hosts("active-backup-upgrade", "two_hosts_upgrade"),
     _hosts("fencing", "conversion fencing"),
     _hosts("witness", "pacemaker two_hosts_traffic"),
     replace(_hosts("failover-times", "failover_times", "without_witness", "planned_move"), is_quiet=True),

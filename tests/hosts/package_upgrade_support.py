@@ -15,6 +15,8 @@ EARLIER = "f4c3802c"
 """Its daemons run in transient units, and all its builds have the version 0.1.0."""
 BEFORE_RELEASE = "d29fab43"
 """The last build before 0.2.0 whose interfaces and formats are promised."""
+LAST_RELEASE = "55d78b9f"
+"""Version 0.2.0."""
 FLOWS = {"vm1": "192.168.2.13", "vm2": OUTSIDE, "vm3": "192.168.1.11"}
 
 

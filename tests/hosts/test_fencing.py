@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests.cache import CHECKOUT
-from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster
+from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster, remove_and_reinstall
 from tests.hosts.bmc import Bmc, fencing_command, simulated_bmcs
 from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
@@ -116,6 +116,12 @@ def test_writes_resume_through_the_load_balancer_after_a_switchover(site: Trio) 
         eventually_sync(lambda: len(balanced.taken) > count + 50, within_s=60)
     print(f"switchover: no writes through the load balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201
     assert active_and_standby(site) == (there, here)
+
+
+@pytest.mark.usefixtures("cards")
+@pytest.mark.parametrize("role", ["active", "standby"])
+def test_removal_of_the_package_fences_no_host(site: Trio, role: str) -> None:
+    remove_and_reinstall(site, role)
 
 
 def freeze(machine: Machine) -> None:

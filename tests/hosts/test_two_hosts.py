@@ -12,7 +12,7 @@ from itertools import cycle, islice
 from pathlib import Path
 
 import pytest
-from tests.hosts.active_backup import ADDRESS, active, active_and_standby, change, create_cluster
+from tests.hosts.active_backup import ADDRESS, active, active_and_standby, change, create_cluster, remove_and_reinstall
 from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import Trio
@@ -102,6 +102,11 @@ echo $n $longest > /run/written
     assert {f"w{number}" for number in range(count)} <= there
     assert ResignReason.MOVED.value in before.do("journalctl", "--unit=ovenbird", "--no-pager")
     site.await_healthy()
+
+
+@pytest.mark.parametrize("role", ["active", "standby"])
+def test_package_can_be_removed_and_installed_again(site: Trio, role: str) -> None:
+    remove_and_reinstall(site, role)
 
 
 def test_partitioned_host_is_demoted_before_the_standby_is_promoted(site: Trio) -> None:

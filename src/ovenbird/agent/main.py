@@ -32,6 +32,7 @@ from ovenbird.central.backups.export import export_backups
 from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
+from ovenbird.central.tier import Tier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.firewall.packet_filter import keep_packet_filter
 from ovenbird.host.chassis.ovn_controller.pause import apply_pauses
@@ -94,7 +95,7 @@ class Agent:
         self._host = host
         self._layout = layout or Layout()
         self._tasks: list[asyncio.Task[None]] = []
-        self.tier: CentralTier | ActiveBackupTier | None = None
+        self.tier: Tier | None = None
         self._marks: dict[str, str] = {}
         """The marks that this host monitors (`model.records.marks`)."""
         self.chassis: Chassis | None = None
@@ -216,8 +217,7 @@ class Agent:
         self._cluster = cluster
         client.set_remotes(cluster.remotes(Database.OVENBIRD))
         self._sb_client.set_remotes(cluster.remotes(Database.SB))
-        tier = self.tier.port_filter if isinstance(self.tier, ActiveBackupTier) else self.tier
-        for part in (self.chassis, self._ipsec, self.southbound, tier, self._service):
+        for part in (self.chassis, self._ipsec, self.southbound, self.tier, self._service):
             if part is not None:
                 part.follow_hosts(cluster)
         for reader in (self.access, self._certificate):
@@ -227,7 +227,7 @@ class Agent:
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
         self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))
 
-    def _add_central(self, tier: CentralTier | ActiveBackupTier) -> None:
+    def _add_central(self, tier: Tier) -> None:
         self.tier = tier
         if self._cluster.declared and self._cluster.tls:
             self._add("port-filter", tier.port_filter.run)
@@ -341,7 +341,7 @@ class Agent:
         async def gather() -> HostFacts:
             sources = (self.tier, self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
             facts = await gather_facts(*sources, leaving=shutdown.is_pending)
-            if self.access is not None and isinstance(self.tier, CentralTier):
+            if self.access is not None and self.tier is not None:
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
             facts = requests.add_responses(facts)
             for section in sections:

@@ -17,6 +17,7 @@ from starlette.routing import Route
 from ovenbird.api.access.certificates import certificate_routes
 from ovenbird.api.access.clients import client_calls
 from ovenbird.api.access.users import access_calls, trust_call
+from ovenbird.api.databases.acknowledgment import acknowledging
 from ovenbird.api.databases.conversion import conversion_routes
 from ovenbird.api.databases.losses import loss_calls
 from ovenbird.api.databases.maintenance import maintenance_routes
@@ -36,7 +37,7 @@ from ovenbird.api.hosts.endpoints import check_endpoints
 from ovenbird.api.hosts.hosts import host_routes, leave, loss_json
 from ovenbird.api.hosts.join import join_calls
 from ovenbird.api.hosts.upgrade import upgrade_calls
-from ovenbird.api.http.boundary import JsonResponse, on_http_exception
+from ovenbird.api.http.boundary import JsonResponse, endpoint, on_http_exception
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.http.connections import USER
 from ovenbird.api.http.replies import DryRunOnly, Empty
@@ -345,7 +346,9 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     ]
     for call in calls:
         if call.is_mutating:
-            call.respond = events.recording_refusals(call.respond)
+            call.respond = events.recording_refusals(
+                endpoint(acknowledging(service.store, call.respond), timeout_s=None)
+            )
 
     async def openapi(_: Request) -> OpenApiDocument:
         """Return the OpenAPI document."""

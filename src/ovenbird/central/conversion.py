@@ -12,10 +12,10 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from pathlib import Path
 
-from ovenbird.central.active_backup.tier import guard_spec
+from ovenbird.central.active_backup.tier import forget_terms, guard_spec
 from ovenbird.central.databases.archives import archive_name
+from ovenbird.central.databases.frames import is_clustered
 from ovenbird.central.databases.server import COPY_S, ensure_compacted, server_spec, standalone_copy
 from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -25,7 +25,7 @@ from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
 from ovenbird.plan.operations.conversion import RAFT, with_model
-from ovenbird.plan.pacemaker.promotion import Term
+from ovenbird.plan.pacemaker.record import Term
 from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
@@ -37,8 +37,6 @@ MODEL_CHANGED = "database.model_changed"
 MODEL_LEFT = "database.model_left"
 POLL_S = 0.1
 PROBE_S = 2.0
-_CLUSTERED = b"OVSDB CLUSTER"
-"""The start of a clustered database file (ovsdb(5))."""
 
 _log = logging.getLogger(__name__)
 
@@ -72,23 +70,18 @@ async def convert(
     else:
         await _to_raft(cluster, host, unconverted, layout)
     if not cluster.is_active_backup:
-        layout.term_file.unlink(missing_ok=True)
+        forget_terms(layout)
 
 
 def _unconverted(cluster: Cluster, layout: Layout) -> list[Database]:
     """Return the databases whose files on this host use the other model."""
     files = {database: layout.database_file(database) for database in Database}
-    return [one for one, file in files.items() if file.exists() and _is_clustered(file) == cluster.is_active_backup]
-
-
-def _is_clustered(file: Path) -> bool:
-    with file.open("rb") as opened:
-        return opened.read(len(_CLUSTERED)) == _CLUSTERED
+    return [one for one, file in files.items() if file.exists() and is_clustered(file) == cluster.is_active_backup]
 
 
 async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
     if not layout.term_file.exists():  # write it first: without it, the databases could never be promoted
-        write_atomically(layout.term_file, f"{Term(number=1, active=host.name, successors=frozenset({host.name}))}\n")
+        write_atomically(layout.term_file, f"{Term().next(host.name)}\n")
     raft = with_model(cluster, RAFT)
 
     async def leave_raft(database: Database) -> None:

@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.central.active_backup.tier import guard_spec, standby_spec
+from ovenbird.central.active_backup.server import standby_spec
+from ovenbird.central.active_backup.tier import forget_terms, guard_spec
 from ovenbird.central.databases.archives import read_position, request_examination
 from ovenbird.central.databases.northd import northd_spec
 from ovenbird.central.databases.server import server_spec
@@ -78,4 +79,4 @@ async def abandon_databases(cluster: Cluster, host: Host, layout: Layout) -> Non
     for file in (*map(layout.database_file, there), *(path(database) for path in records for database in Database)):
         if file.exists():
             rename(file, file.with_name(file.name + suffix))
-    layout.term_file.unlink(missing_ok=True)
+    forget_terms(layout)

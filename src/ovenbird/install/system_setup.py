@@ -140,7 +140,7 @@ def remove_setup(*, purge: bool, force: bool = False) -> None:
         _require_no_workloads()
         _require_no_dependent_hosts()
     if (UNITS / AGENT).exists():
-        _script("prerm", "remove")
+        _script("prerm", "remove", force=force)
     for path in files(sys.executable):
         if path.parent == UNITS and path.exists():
             _run("systemctl", "disable", "--quiet", path.name)

@@ -284,13 +284,27 @@ class Layout:
 
     @property
     def term_file(self) -> Path:
-        """The last active host and the standbys that were in sync with it (`plan.pacemaker.promotion`)."""
+        """The last active host and the standbys that were in sync with it (`plan.pacemaker.record`)."""
         return self.state_dir / "term"
 
     @property
-    def taken_over(self) -> Path:
-        """The term in which this host was last promoted, and the revision of the desired state at that time."""
-        return self.state_dir / "taken-over"
+    def databases_next_term(self) -> Path:
+        """What the OCF agent needs to begin a term: the record, the next record and a transaction, one line each."""
+        return self.root / "run/ovenbird/databases-next-term"
+
+    @property
+    def databases_current(self) -> Path:
+        """The uptime in seconds at which this host's replicas were last found fit for promotion; empty if unfit."""
+        return self.root / "run/ovenbird/databases-current"
+
+    @property
+    def databases_handover(self) -> Path:
+        """Exists while the OCF agent passes the last changes to the standbys, before a planned demotion."""
+        return self.root / "run/ovenbird/databases-handover"
+
+    def damaged_replica(self, database: Database) -> Path:
+        """Return the file that exists while an active-backup database on this host has lost records."""
+        return self.state_dir / f"damaged-{database.short}"
 
     @property
     def backups(self) -> Path:

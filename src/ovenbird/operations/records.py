@@ -211,7 +211,7 @@ class Records:
                 raise from_json(dict(operation.error))
             if operation.state is State.ABORTED:
                 raise Refused(f"the {operation.title} was aborted", code="aborted", subject=operation.id)
-            if time.time() - operation.progressed_s > STUCK_S and (why := self.stuck_reason(operation)):
+            if abs(time.time() - operation.progressed_s) > STUCK_S and (why := self.stuck_reason(operation)):
                 hint = f"it stays open: run `ovenbird operation wait {id_}` or `ovenbird operation abort {id_}`"
                 raise Timeout(f"the {operation.title} is stuck: {why}", subject=operation.host, hint=hint)
             await self.changed(POLL_S)

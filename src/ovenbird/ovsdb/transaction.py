@@ -185,6 +185,10 @@ class Transaction:
         self.asserts_lock = True
         self._encoders.append(lambda _schema: {"op": "assert", "lock": name})
 
+    def commit_durably(self) -> None:
+        """Have a standalone server flush its file before it replies. A clustered one always does."""
+        self._encoders.append(lambda _schema: {"op": "commit", "durable": True})
+
     def comment(self, text: str) -> None:
         """Add a comment to the database log (`ovsdb-tool show-log`). It is kept until the next compaction."""
         self._encoders.append(lambda _schema: {"op": "comment", "comment": text})

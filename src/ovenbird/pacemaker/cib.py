@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ovenbird.model.errors import Timeout
 from ovenbird.plan.pacemaker.fencing import Fence, fenced, fenced_hosts, without_fence
-from ovenbird.plan.pacemaker.resources import AGENT, merged, without_our_resources
+from ovenbird.plan.pacemaker.resources import AGENT, merged, without_our_resources, without_removal_ban
 from ovenbird.plan.pacemaker.site import Site
 from ovenbird.process.command import CommandFailed, run
 
@@ -29,6 +29,11 @@ async def apply_resources(site: Site, *, agent: str = AGENT, alone: bool) -> boo
     `alone` means that Pacemaker was set up only for Ovenbird, which then also manages the cluster properties.
     """
     return await _change(lambda cib: merged(cib, site, agent=agent, alone=alone))
+
+
+async def lift_removal_ban(host: str) -> bool:
+    """Let Pacemaker run the databases on a host whose package is installed again. Return whether it was banned."""
+    return await _change(lambda cib: without_removal_ban(cib, host))
 
 
 async def clear() -> bool:

@@ -27,6 +27,8 @@ CA_LIFETIME = timedelta(days=365 * 30)
 HOST_LIFETIME = timedelta(days=365)
 """Lifetime of a host certificate, which the agent renews (`ovenbird.plan.status.certificates`)."""
 BACKDATE = timedelta(days=7)
+EARLIEST = datetime(2025, 1, 1, tzinfo=UTC)
+"""A CA is valid from this date, so that it outlasts a wrong clock at its creation."""
 """Certificates are backdated to tolerate clock skew."""
 DATABASE_CLIENT_UNIT = "database client"
 """The organizational unit in the certificates of chassis and clients."""
@@ -104,7 +106,7 @@ class CertificateAuthority:
         name = _name(f"Ovenbird cluster {cluster}{mark and ' '}{mark}")
         usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
         builder = (
-            _builder(name, name, key.public_key(), datetime.now(UTC) + CA_LIFETIME)
+            _builder(name, name, key.public_key(), max(datetime.now(UTC), EARLIEST) + CA_LIFETIME, begins=EARLIEST)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(usage, critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -184,15 +186,20 @@ def _common_name(name: x509.Name) -> str:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, expires: datetime
+    subject: x509.Name,
+    issuer: x509.Name,
+    key: CertificatePublicKeyTypes,
+    expires: datetime,
+    begins: datetime | None = None,
 ) -> x509.CertificateBuilder:
+    backdated = datetime.now(UTC) - BACKDATE
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(datetime.now(UTC) - BACKDATE)
+        .not_valid_before(min(backdated, begins or backdated))
         .not_valid_after(expires)
     )
 

@@ -7,6 +7,7 @@ through the symlink `current`, which is replaced with a single rename.
 
 from __future__ import annotations
 
+import json
 import os
 import secrets
 import shutil
@@ -15,13 +16,15 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ovenbird.model.cluster import CHASSIS_CERTIFICATE, KEY_FILES
-from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks
-from ovenbird.process.atomic_file import EXECUTABLE, PRIVATE, make_directory, sync, write_atomically
+from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks, read_certificate
+from ovenbird.process.atomic_file import EXECUTABLE, PRIVATE, make_directory, read_or_empty, sync, write_atomically
 
 CA_KEY = "ca-key.pem"
 """The CA's private key, which exists only on central hosts."""
 _STAGED = "next-ca-{}.pem"
 """The certificate and key of a new CA, from the request for a rotation until its first phase."""
+_FALLBACK = "fallback.json"
+"""The pair that a routine renewal has replaced. It is needed again if the clocks were ahead at that time."""
 _CURRENT = "current"
 """Symlink to the directory of the pair in use. It is created at the first renewal."""
 
@@ -94,6 +97,33 @@ def write_host(directory: Path, *, key: str, certificate: str, trusted: str, cha
         write_atomically(directory / name, text)
     # An ovn-controller that has outlived a reset looks at the certificate only when the key's timestamp changes.
     os.utime(directory / key_file, ns=(time.time_ns(),) * 2)
+
+
+def keep_fallback(directory: Path) -> None:
+    """Keep a copy of the current key and its certificates."""
+    files = {"certificate": KEY_FILES[1], "key": KEY_FILES[2], "chassis": CHASSIS_CERTIFICATE}
+    write_secret(
+        directory / _FALLBACK, json.dumps({what: read_or_empty(directory / name) for what, name in files.items()})
+    )
+
+
+def delete_fallback(directory: Path) -> None:
+    """Delete that copy, if there is one."""
+    (directory / _FALLBACK).unlink(missing_ok=True)
+
+
+def restore_fallback(directory: Path) -> bool:
+    """Return to that copy if it is valid now and a trusted CA has signed it, and return whether it was."""
+    if not (text := read_or_empty(directory / _FALLBACK)):
+        return False
+    pair, trusted = json.loads(text), (directory / KEY_FILES[0]).read_text("ascii")
+    report, now_s = read_certificate(pair["certificate"]), time.time()
+    is_trusted = any(CertificateAuthority(each, "").has_signed(pair["certificate"]) for each in pem_blocks(trusted))
+    if not (is_trusted and (report.begins_s or 0) <= now_s < (report.ends_s or 0)):
+        return False
+    write_host(directory, trusted=trusted, **pair)
+    delete_fallback(directory)
+    return True
 
 
 def _replace_pair(directory: Path, key: str, certificates: Mapping[str, str]) -> None:

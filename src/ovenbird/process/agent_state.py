@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
+from ovenbird.model.records.pause import is_in_effect
 from ovenbird.model.reports.facts import Withheld
 
 POLL_S = 0.5
@@ -17,7 +18,7 @@ class RepairPause:
     """
 
     def __init__(self) -> None:
-        self.until_s = 0
+        self.since_s = self.until_s = 0
         """Unix seconds."""
         self.is_suspended = False
         """Whether this host must repair itself before it could learn that the pause has ended."""
@@ -25,7 +26,7 @@ class RepairPause:
     @property
     def is_active(self) -> bool:
         """Whether the pause is in effect."""
-        return time.time() < self.until_s and not self.is_suspended
+        return is_in_effect(self.since_s, self.until_s, time.time()) and not self.is_suspended
 
     async def wait_until_over(self) -> None:
         """Return when the pause is over."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address
@@ -91,3 +92,8 @@ def _read(path: str) -> str:
     with suppress(OSError):
         return Path(path).read_bytes().decode(errors="replace")
     return ""
+
+
+def uptime_s() -> int:
+    """Return the whole seconds of /proc/uptime."""
+    return int(time.clock_gettime(time.CLOCK_BOOTTIME))

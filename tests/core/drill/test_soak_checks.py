@@ -206,7 +206,7 @@ def test_loss_needs_an_effective_fault_on_a_member_of_its_database(do, how, host
 
 
 def test_pair_may_lose_only_what_the_survivor_of_a_fault_had_not_received():
-    log = {"event": "databases.former_copy_kept", "changes_lost": None, "at": "2026-01-01T00:00:00+00:00"}
+    log = {"event": "changes.lost", "text": "", "at": "2026-01-01T00:00:00+00:00"}
     for step, event in ((Step(do="power-off", host="h1"), log), (Step(do="disk-reverted", how="first", host="h1"), {})):
         assert survives_round(step, event, shape="pair")
         assert not survives_round(step, event, shape="pair", received=("p",))

@@ -27,7 +27,7 @@ from ovenbird.model.manifests.cluster_file import parse_cluster
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.records import bundle as log_requests
 from ovenbird.model.reports.facts import NO_FACTS, read_facts
-from ovenbird.plan.raft.lineage import read_lineage
+from ovenbird.plan.databases.lineage import read_lineage
 from ovenbird.process.archive import MIB, BadArchive, members
 
 EXAMPLES = Path(__file__).parents[3] / "examples"

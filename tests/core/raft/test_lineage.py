@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.raft.lineage import (
+from ovenbird.plan.databases.lineage import (
     MAX_SPANS,
     Span,
     first_difference,

@@ -6,7 +6,7 @@ import pytest
 from tests.raft_file import framed
 
 from ovenbird.central.raft.log import RaftLog
-from ovenbird.plan.raft.lineage import lineage_text
+from ovenbird.plan.databases.lineage import lineage_text
 
 EID = "abcdef01-0000-4000-8000-000000000000"
 LARGE = [None, {"Table": {str(number): {"index": 77, "term": 77} for number in range(1000)}}]

@@ -83,3 +83,12 @@ def test_read_only_user_does_not_see_passwords(reader: None) -> None:
     assert object_json(host)["spec"]["bgp"]["neighbors"][0]["password"] == "(hidden)"
     current_requester.set(None)
     assert object_json(host)["spec"]["bgp"]["neighbors"][0]["password"] == "s3cret"
+
+
+def test_change_that_was_made_with_a_clock_in_the_past_is_not_the_first_to_go():
+    there = [replace(EVENT, at_ms=10**12 + number, number=number) for number in range(1, MAX_CHANGE_EVENTS)]
+    txn = Transaction()
+    record_change(txn, ChangeSummary(text="next"), ANNA, "c1", [*there, replace(EVENT, number=MAX_CHANGE_EVENTS)])
+    insert, delete = txn.operations(SCHEMA)
+    assert insert["row"]["number"] == MAX_CHANGE_EVENTS + 1
+    assert delete["where"] == [["number", "<=", 1], ["kind", "==", "change"]]

@@ -17,14 +17,19 @@ from tests.daemons.hosts.upgrade_ovn_support import older
 from tests.waiting import eventually, stays_true
 
 from ovenbird.agent.status.facts import gather_facts
-from ovenbird.agent.status.repairs import RepairCollector
-from ovenbird.central.active_backup.promotion import FORMER_KEPT, LEASE_S, Promotion
-from ovenbird.central.active_backup.tier import NOT_IN_SYNC, ActiveBackupTier
+from ovenbird.central.active_backup.promotion import LEASE_S
+from ovenbird.central.active_backup.server import NOT_IN_SYNC
+from ovenbird.central.active_backup.tier import ActiveBackupTier
+from ovenbird.central.backups.backups import Backups
 from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
+from ovenbird.model.records.losses import CHANGES_LOST
 from ovenbird.model.reports.facts import MEMBER
+from ovenbird.operations.databases.losses import Losses
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.pacemaker.promotion import ReplicaStatus, Term, read_term
+from ovenbird.plan.databases.lineage import Span
+from ovenbird.plan.pacemaker.record import ReplicaStatus, Term, read_term
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.command import CommandFailed, run
@@ -43,8 +48,7 @@ class Attributes:
     def __init__(self) -> None:
         self.there: dict[str, ReplicaStatus] = {}
         self.scores: dict[str, int | None] = {}
-        self.taken_over: dict[str, str] = {}
-        self.revisions: dict[str, tuple[int, int] | None] = {}
+        self.bars: dict[str, int] = {}
 
     def peers(self, host: str) -> Peers:
         return Peers(self, host)
@@ -58,18 +62,17 @@ class Peers:
     async def standings(self) -> dict[str, ReplicaStatus]:
         return dict(self._room.there)
 
-    async def taken_over(self, number: int) -> int | None:
-        begun = dict(words.split() for words in self._room.taken_over.values())
-        return int(begun[str(number)]) if str(number) in begun else None
+    async def bars(self) -> dict[str, int]:
+        return dict(self._room.bars)
 
-    async def publish_taken_over(self, words: str) -> None:
-        self._room.taken_over[self._host] = words
+    async def set_bar(self, host: str, number: int) -> None:
+        self._room.bars[host] = number
 
-    async def idle_revisions(self) -> dict[str, tuple[int, int]]:
-        return {host: pair for host, pair in self._room.revisions.items() if pair}
+    async def publish_received(self, marker: str) -> None:
+        """Only a host with a Pacemaker hands over."""
 
-    async def publish_idle_revision(self, pair: tuple[int, int] | None) -> None:
-        self._room.revisions[self._host] = pair
+    async def unfenced(self) -> frozenset[str]:
+        return frozenset()
 
     async def has_majority(self) -> bool:
         return True
@@ -101,6 +104,7 @@ class Machine:
         self.peers = self._room.peers(self.name)
         self.tier = ActiveBackupTier(self._cluster, host, self.layout, self.peers, guard)
         runs = [server.run() for server in self.tier.members.values()]
+        runs.append(Losses(lambda: self._cluster, host, self.layout).run())
         self._parts = [asyncio.create_task(run) for run in (*runs, self.tier.run_upkeep(), self.tier.run_northd())]
 
     async def stop_agent(self) -> None:
@@ -116,7 +120,7 @@ class Machine:
         await run("nft", "-f", "-", stdin=f"add table inet {self.lease_table}\ndelete table inet {self.lease_table}\n")
         for mark in (self.layout.root / "run/ovenbird").glob("databases*"):
             mark.unlink()
-        for attributes in (self._room.there, self._room.revisions, self._room.scores):
+        for attributes in (self._room.there, self._room.bars, self._room.scores):
             attributes.pop(self.name, None)
 
     async def order(self, action: str) -> int:
@@ -156,19 +160,6 @@ class FailsOnce(Peers):
         if self.asked == 1:
             raise CommandFailed(("attrd_updater",), 102, "Connection refused")
         return await super().standings()
-
-
-class Idle:
-    """A server that does not replicate."""
-
-    file = Path("none")
-    followed = 0
-
-    async def follow(self, number: int, host: str) -> None:
-        raise AssertionError((number, host))
-
-    async def replicates(self) -> bool:
-        return False
 
 
 async def count(remote: str) -> int:
@@ -244,7 +235,7 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     await first.start()
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 4
-    assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
+    await eventually(lambda: not archives(first, Database.NB), within_s=20)  # it has nothing that the active host lacks
 
 
 async def test_host_whose_snapshot_is_from_before_its_first_sync_does_not_resume(hosts: list[Machine]) -> None:
@@ -252,28 +243,34 @@ async def test_host_whose_snapshot_is_from_before_its_first_sync_does_not_resume
     await second.start()
     for one in hosts:
         await one.stop_agent()
-    await first.peers.publish_idle_revision((9, 262))
-    await first.peers.publish(ReplicaStatus(term=read_term("9 h2 h1 h2")))
+    await first.peers.publish(ReplicaStatus(term=read_term("9 h2 h1 h2"), lineage=(Span(9, 200, 262, "ab"),)))
     second.boot()
-    await eventually(lambda: "was reverted" in read_or_empty(second.layout.databases_held), within_s=10)
+    await eventually(lambda: "h1 has newer data" in read_or_empty(second.layout.databases_held), within_s=10)
     assert second.score() is None
 
 
 async def test_old_active_keeps_its_data_if_it_learns_of_a_later_term_while_no_host_is_active(
-    hosts: list[Machine],
+    hosts: list[Machine], caplog
 ) -> None:
     """A new active host does not say that it is active while its agent restarts."""
     first, second = hosts
     await second.stop_agent()
-    await first.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await promote(first)
     await write(f"tcp:{first._cluster.address}:{Database.NB.client_port}", "unreplicated")
     assert await first.order("demote") == 0
     own = read_term(first.layout.term_file.read_text()).number
     await second.peers.publish(ReplicaStatus(term=Term(number=own + 1, active="h2", successors=frozenset({"h2"}))))
     await eventually(lambda: read_term(first.layout.term_file.read_text()).active == "h2", within_s=10)
-    assert "unreplicated" in Path(f"{first.layout.database_file(Database.NB)}.former-{own}").read_text()
+    await first.lose_power()
+    second.layout.term_file.write_text(f"{own + 1} h2 h2\n")
+    second.boot()
+    await promote(second)
+    first.boot()
+    await eventually(lambda: first.score() == 50, within_s=20)
+    (loss,) = await eventually(lambda: losses(caplog), within_s=20)
+    assert [row.split()[:3] for row in loss.rows] == [["created", "Logical_Switch", "unreplicated"]]
+    (archive,) = archives(first, Database.NB)
+    assert ("unreplicated" in archive.read_text(), archive.stat().st_mode & 0o777) == (True, 0o600)
 
 
 async def test_standby_is_in_sync_only_when_it_may_be_promoted_and_stays_so_when_its_agent_restarts(
@@ -326,9 +323,7 @@ async def test_start_fails_on_a_host_without_servers_and_works_once_they_run(hos
 async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine], meanwhile) -> None:
     first, _ = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
-    await first.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await promote(first)
     await eventually(first.tier.guard.up.is_set, within_s=10)
     await write(active, "before")
     guard = daemon.find(first.tier.guard.spec)
@@ -371,9 +366,7 @@ sleep 1 # the slow start that is tested
 """)
     slow.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    await first.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await promote(first)
     await eventually(began.exists, within_s=10)
     assert await first.order("demote") == 0
     await eventually(ended.exists, within_s=10)
@@ -431,10 +424,8 @@ async def test_returning_host_reports_its_unreplicated_changes(
     hosts: list[Machine], caplog: pytest.LogCaptureFixture
 ) -> None:
     first, second = hosts
-    for host in hosts:
-        await host.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await second.start()
+    await promote(first)
     await declare(first, revision=1, name="known")
     await eventually(lambda: second.score() == 50, within_s=20)
     lag = second.tier.lag
@@ -450,20 +441,16 @@ async def test_returning_host_reports_its_unreplicated_changes(
     await eventually(lambda: not lag.behind_s, within_s=10)
 
     first.boot()
-    with caplog.at_level("INFO"):
-        records = await eventually(lambda: [one for one in caplog.records if one.msg == FORMER_KEPT], within_s=20)
-    assert (records[0].changes_lost, records[0].objects) == (1, ["Network/lost"])
-    (text,) = losses(caplog)
-    assert text.startswith("1 acknowledged change to Network/lost had not been replicated")
+    (loss,) = await eventually(lambda: losses(caplog), within_s=20)
+    assert list(loss.revisions) == ["2"]
+    assert '"lost"' in Path(loss.archive).read_text()
 
 
 @pytest.mark.long
 async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts: list[Machine]) -> None:
     first, second = hosts
-    for host in hosts:
-        await host.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await second.start()
+    await promote(first)
     await eventually(lambda: second.score() == 50, within_s=20)
     await declare(first, revision=1, name="old")
     file = first.layout.database_file(Database.OVENBIRD)
@@ -480,14 +467,25 @@ async def test_active_host_that_was_reverted_to_a_snapshot_does_not_resume(hosts
     await eventually(lambda: first.score() is None, within_s=10)
 
 
-def losses(caplog: pytest.LogCaptureFixture) -> list[str]:
-    """Return the texts of the events that report lost changes."""
-    texts = []
-    for record in caplog.records:
-        repairs = RepairCollector()  # one for each, because it combines events that repeat
-        repairs.emit(record)
-        texts += [event.text for event in repairs.latest() if event.is_loss]
-    return texts
+def losses(caplog: pytest.LogCaptureFixture) -> list:
+    """Return the log records of the losses that were stored for `ovenbird db lost`."""
+    return [record for record in caplog.records if record.msg == CHANGES_LOST and record.is_recorded]
+
+
+def archives(host: Machine, database: Database, why: str = "former") -> list[Path]:
+    file = host.layout.database_file(database)
+    return sorted(file.parent.glob(f"{file.name}.{why}-*"))
+
+
+async def is_examined(host: Machine) -> None:
+    def is_done() -> bool:
+        with suppress(FileNotFoundError):
+            return all(
+                '"is_resynchronized": true' in file.read_text() for file in host.layout.archive_records.glob("*.json")
+            )
+        return False
+
+    await eventually(is_done, within_s=30)
 
 
 async def promote(host: Machine) -> None:
@@ -526,13 +524,11 @@ async def test_standby_archives_the_changes_that_a_reverted_active_host_lacks(ho
             await declare(first, revision=revision, name=f"new-{count}-{revision}")
         second.boot()
         await eventually(lambda count=count: f"new-{count}-3" in replica.read_text(), within_s=20)
-        archives = sorted(replica.parent.glob(f"{replica.name}.former-*"), key=os.path.getmtime)
-        assert len(archives) == count
-        assert f'"{name}"' in archives[-1].read_text()
-    assert len(losses(caplog)) == 2
-    assert any(
-        text.startswith("the active host lacks 1 acknowledged change to Network/lost;") for text in losses(caplog)
-    )
+        await is_examined(second)
+        kept = archives(second, Database.OVENBIRD)
+        assert len(kept) == count
+        assert f'"{name}"' in kept[-1].read_text()
+    assert [list(loss.revisions)[-1] for loss in losses(caplog)] == ["2", "4"]
 
 
 @pytest.mark.long
@@ -555,8 +551,18 @@ async def test_returning_host_reports_its_unreplicated_changes_after_further_ter
     await promote(second)  # this term begins with the revision that the first host has reached
     first.boot()
     await eventually(lambda: first.score() == 50, within_s=20)
-    (text,) = losses(caplog)
-    assert text.startswith("1 acknowledged change to Network/lost had not been replicated")
+    (loss,) = await eventually(lambda: losses(caplog), within_s=20)
+    assert list(loss.revisions) == ["2"]
+    for _ in range(2):  # demotions without a loss must not prune its archive
+        for active, standby in ((second, first), (first, second)):
+            assert await active.order("demote") == 0
+            assert await standby.order("promote") == 0
+            await eventually(
+                lambda active=active, standby=standby: standby.is_known_as_active() and active.score() == 50,
+                within_s=20,
+            )
+    await is_examined(first)
+    assert (archives(first, Database.OVENBIRD), len(losses(caplog))) == ([Path(loss.archive)], 1)
 
 
 @pytest.mark.long
@@ -579,9 +585,12 @@ async def test_hosts_resume_although_a_power_loss_has_torn_the_last_records(host
     for host in hosts:
         host.boot()
     await eventually(lambda: second.score() == 100, within_s=20)
-    assert [revision for _, revision in (await second.peers.idle_revisions()).values()] == [2, 2]
+    standings = second.peers.standings
+    await eventually(lambda: all(one.lineage for one in second._room.there.values()), within_s=10)
+    assert len({one.lineage for one in (await standings()).values()}) == 1
     await promote(second)
     await eventually(lambda: first.score() == 50, within_s=20)
+    await is_examined(first)
     assert losses(caplog) == []
 
 
@@ -591,18 +600,84 @@ def tear(file: Path) -> None:
         stream.write(b"OVSDB JSON 106 " + b"a" * 40 + b'\n{"_date":' + bytes(20))
 
 
-async def test_term_is_published_although_the_revision_is_unreadable(tmp_path: Path) -> None:
-    layout, room = Layout(tmp_path), Attributes()
-    for file in (layout.term_file, layout.databases_held):
-        file.parent.mkdir(parents=True, exist_ok=True)
-    layout.term_file.write_text("7 h1 h1 h2\n")
-    promotion = Promotion("h1", ("h1", "h2"), {Database.OVENBIRD: Idle()}, layout, room.peers("h1"))
-    running = asyncio.create_task(promotion.run())
+async def test_term_is_published_although_the_copy_is_unreadable(hosts: list[Machine]) -> None:
+    first, _ = hosts
+    await first.lose_power()
+    first.layout.term_file.write_text("7 h1 h1 h2\n")
+    running = asyncio.create_task(first.tier.succession.run())  # without its servers
     try:
-        await eventually(lambda: "h1" in room.there, within_s=10)
+        standing = await eventually(lambda: first._room.there.get("h1"), within_s=10)
     finally:
         running.cancel()
-    assert room.revisions == {"h1": (7, 0)}
+    assert standing == ReplicaStatus(term=read_term("7 h1 h1 h2"), is_loading=True)
+
+
+def flip_byte(file: Path) -> None:
+    with file.open("r+b") as stream:
+        stream.seek(stream.read().index(b'"early"') + 1)
+        stream.write(b"E")
+
+
+DAMAGES = {
+    "byte": flip_byte,
+    "missing": Path.unlink,
+    "short": lambda file: os.truncate(
+        file, file.read_bytes().rindex(b"OVSDB JSON", 0, file.read_bytes().index(b'"early"'))
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    "damage", ["byte", *(pytest.param(name, marks=pytest.mark.long) for name in ("missing", "short"))]
+)
+async def test_damaged_file_of_the_active_host_does_not_replace_the_standbys(hosts: list[Machine], damage: str) -> None:
+    first, second = hosts
+    await promote(first)
+    await second.start()
+    active, server = f"tcp:{first._cluster.address}:{Database.NB.client_port}", first.tier.members[Database.NB]
+    for name in ("early", "late"):
+        await write(active, name)
+    await eventually(lambda: second.score() == 50, within_s=20)
+    os.kill(daemon.find(server.spec).pid, signal.SIGSTOP)  # or it would write a missing file again
+    DAMAGES[damage](server.file)
+    for number in (signal.SIGSEGV, signal.SIGCONT):  # after which a monitor would restart it as the active server
+        os.kill(daemon.find(server.spec).pid, number)
+    await eventually(lambda: first.score() is None, within_s=20)
+    assert "nb is damaged" in first.layout.databases_held.read_text()
+    with pytest.raises(Refused, match="not in sync"):
+        await Backups("pair", "h1", first.layout).make()
+    assert [await first.order("demote"), await first.order("promote"), await second.order("promote")] == [0, 1, 0]
+    assert await count(active) == 2
+    await eventually(lambda: first.score() == 50, within_s=20)
+    assert await first.switches() == 2
+    assert len(archives(first, Database.NB, "damaged")) == (damage != "missing")
+
+
+@pytest.mark.long
+async def test_standby_that_stops_replicating_is_barred_and_makes_no_backups(hosts: list[Machine]) -> None:
+    """Its server still says that it replicates."""
+    first, second = hosts
+    backups = Backups("pair", "h2", second.layout)
+    await second.start()
+    with pytest.raises(Refused, match="not in sync"):
+        await backups.make()
+    await promote(first)
+    await declare(first, revision=1, name="early")
+    await eventually(lambda: second.score() == 50, within_s=20)
+    assert (await backups.make())[1].revision == 1
+    table = f"inet {first.lease_table}_cut"
+    rule = f"ip daddr {first._cluster.hosts[0].address} tcp dport {Database.SB.client_port} drop"
+    await run(
+        "nft", "-f", "-", stdin=f"table {table} {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"
+    )
+    try:
+        await eventually(lambda: second.score() is None, within_s=20)
+        await eventually(lambda: first.layout.term_file.read_text().split()[2:] == ["h1"], within_s=10)
+        with pytest.raises(Refused, match="not in sync"):
+            await backups.make()
+    finally:
+        await run("nft", "delete", "table", *table.split())
+    await eventually(lambda: second.score() == 50, within_s=30)
 
 
 @pytest.mark.long
@@ -618,9 +693,7 @@ async def test_standby_becomes_a_successor_while_the_guard_of_an_earlier_build_r
         await host.lose_power()
     first.boot(guard=earlier)
     await eventually(lambda: daemon.find(first.tier.guard.spec), within_s=10)
-    await first.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await promote(first)
     outlived_s = time.monotonic() + LEASE_S + 2
     while time.monotonic() < outlived_s:
         assert await first.order("monitor") == PROMOTED
@@ -661,9 +734,7 @@ async def test_guard_of_an_earlier_build_is_restarted_on_a_standby_unless_the_cl
 @pytest.mark.long
 async def test_active_host_keeps_its_lease_while_the_firewall_changes(hosts: list[Machine]) -> None:
     first, _ = hosts
-    await first.start()
-    await eventually(lambda: first.score() == 100, within_s=10)
-    assert await first.order("promote") == 0
+    await promote(first)
     table = f"inet {first.lease_table}_busy"
     script = f"yes 'add table {table}; delete table {table}' | timeout --foreground 120 nft --interactive"
     changes = await asyncio.create_subprocess_shell(script, stdout=subprocess.DEVNULL, start_new_session=True)
@@ -692,14 +763,15 @@ async def declare(host: Machine, *, revision: int, name: str) -> None:
 
 
 @pytest.mark.long
-async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
-    layout, room = Layout(tmp_path), Attributes()
-    for file in (layout.term_file, layout.databases_held):
-        file.parent.mkdir(parents=True, exist_ok=True)
-    peers = FailsOnce(room, "h1")
-    looking = asyncio.create_task(Promotion("h1", ("h1",), {Database.OVENBIRD: Idle()}, layout, peers).run())
+async def test_state_is_published_again_when_pacemaker_returns(hosts: list[Machine]):
+    first, _ = hosts
+    await first.lose_power()
+    peers = FailsOnce(first._room, "h1")
+    tier = ActiveBackupTier(first._cluster, first._cluster.hosts[0], first.layout, peers, AGENT)
+    first.layout.databases_held.parent.mkdir(parents=True, exist_ok=True)
+    looking = asyncio.create_task(tier.succession.run())
     try:
-        await eventually(lambda: "h1" in room.scores, within_s=10)
+        await eventually(lambda: "h1" in first._room.scores, within_s=10)
         assert peers.asked > 1
         assert not looking.done()
     finally:

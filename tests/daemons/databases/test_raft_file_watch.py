@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 from tests.waiting import eventually
 
-from ovenbird.central.raft import file_watch
-from ovenbird.central.raft.file_watch import Damaged, FileWatch
+from ovenbird.central.databases.server import rewrite_missing_file
+from ovenbird.central.raft.file_watch import FileWatch
 from ovenbird.central.raft.member import SCHEMAS
 from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.model.reports.facts import MEMBER, MemberReport
+from ovenbird.plan.raft import running
 from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
@@ -29,6 +31,24 @@ async def reports(**leaders: bool) -> Reports:
     return {
         host: MemberReport(status=MEMBER, role="leader" if leads else "follower") for host, leads in leaders.items()
     }
+
+
+class Abandoned(Exception):
+    """The member would rejoin."""
+
+
+async def watch(file: Path, kept: DaemonSupervisor, peer_reports) -> None:
+    memory = running.Memory()
+
+    async def decide(seen: running.File) -> None:
+        nonlocal memory
+        actions, memory = running.decide_member(seen, memory, time.monotonic())
+        if running.Action.REWRITE_FILE in actions:
+            await rewrite_missing_file(kept.spec, Database.NB, file)
+        if running.Action.REJOIN in actions:
+            raise Abandoned
+
+    await FileWatch(HOST, file, kept, peer_reports).run(decide)
 
 
 @pytest.fixture
@@ -56,7 +76,7 @@ async def kept(tmp_path: Path) -> AsyncIterator[DaemonSupervisor]:
 async def test_deleted_file_is_rewritten_with_all_data(kept: DaemonSupervisor, tmp_path: Path) -> None:
     file = tmp_path / "nb.db"
     sid = await run("ovsdb-tool", "db-sid", str(file))
-    watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: reports(c1=True)).run())
+    watching = asyncio.create_task(watch(file, kept, lambda: reports(c1=True)))
     await run("ovn-nbctl", f"--db=unix:{tmp_path}/nb.sock", "ls-add", "kept")
     file.unlink()
     await eventually(file.exists, within_s=20)
@@ -72,10 +92,10 @@ async def test_deleted_file_is_rewritten_with_all_data(kept: DaemonSupervisor, t
 async def test_damaged_file_is_abandoned_only_if_another_host_is_the_leader(
     kept: DaemonSupervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_watch, "HEARTBEAT_STALE_S", 3.0)
+    monkeypatch.setattr(running, "DAMAGED_S", 3.0)
     file = tmp_path / "nb.db"
     leaders = {"c1": True, "c2": False}
-    watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: reports(**leaders)).run())
+    watching = asyncio.create_task(watch(file, kept, lambda: reports(**leaders)))
     whole = bytearray(file.read_bytes())
     whole[len(whole) // 2] ^= 1
     file.write_bytes(whole)
@@ -85,6 +105,6 @@ async def test_damaged_file_is_abandoned_only_if_another_host_is_the_leader(
     done, _ = await asyncio.wait([watching], timeout=6)
     assert not done, "no other member has this data"
     leaders["c2"] = True
-    with pytest.raises(Damaged):
+    with pytest.raises(Abandoned):
         await asyncio.wait_for(watching, 20)
     assert file.read_bytes() == damaged

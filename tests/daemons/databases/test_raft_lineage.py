@@ -36,7 +36,7 @@ from ovenbird.central.raft.resync import reload_clients
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.facts import read_facts
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction, unixctl
-from ovenbird.plan.raft.lineage import last_index, read_lineage
+from ovenbird.plan.databases.lineage import last_index, read_lineage
 
 pytestmark = [pytest.mark.daemons, pytest.mark.timeout(600), pytest.mark.long]
 EVERY_DATABASE = sorted(database.value for database in Database)
@@ -178,12 +178,7 @@ async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = F
     assert ask(site, "delete", "network", "doomed").status == 0
     changed = "{kind: Network, name: old, spec: {cidr: 10.1.0.0/24, mtu: 1300}}"
     assert ask(site, "apply", "-f", "-", given=changed).status == 0
-    async with client_of(site, Database.NB, "c1") as client:  # so that the cluster's index stays behind for long
-        await client.wait_connected(timeout_s=WITHIN_S)
-        for number in range(150):
-            txn = Transaction()
-            txn.update("Logical_Switch", {"other_config": {"n": str(number)}}, where=[("name", "==", "foreign-lost")])
-            await client.transact(txn)
+    await add_entries(site, Database.NB, 150, "c1")  # so that the cluster's index stays behind for long
     paused = ("c1", "c2") if c1_can_win and HAS_PRE_VOTE else ()
     if paused:  # a report of c2's new terms would reveal its revert
         signal_agents(site, signal.SIGSTOP, paused)

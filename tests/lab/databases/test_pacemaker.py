@@ -18,11 +18,12 @@ from typing import Any
 import pytest
 from tests.gateway_monitor import monitor_traffic, shell
 from tests.hosts.write_monitor import monitor_writes
-from tests.lab.databases.pacemaker_support import active
+from tests.lab.databases.pacemaker_support import active, active_and_standby, losses
 from tests.lab.labs import Topology, or_skip
 from tests.waiting import eventually_sync
 
-from ovenbird.central.active_backup.promotion import LEASE_S, SCORE, STANDING
+from ovenbird.central.active_backup.attributes import SCORE, STANDING
+from ovenbird.central.active_backup.promotion import LEASE_S
 from ovenbird.client.client import Client
 from ovenbird.host.chassis.chassis import SWITCH_READY
 from ovenbird.install.system_setup import OCF_AGENT
@@ -153,8 +154,7 @@ def test_survivor_of_two_hosts_takes_over_the_router_first_and_then_the_database
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_virtual_ip_that_moved_to_the_bridge_at_boot_does_not_stay_on_the_standby(lab: Lab) -> None:
-    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
-    (standby,) = (node for name, node in lab.nodes.items() if name != first)
+    _, standby = active_and_standby(lab)
     virtual_ip = lab.current.cluster().address
     lab.power_off(standby.name)
     lab.power_on(standby.name, agent=False)
@@ -203,8 +203,7 @@ def test_host_without_database_servers_does_not_delay_a_failover_and_is_a_standb
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_standby_is_started_although_its_start_failed_during_a_refresh(lab: Lab) -> None:
     """Pacemaker then has a fail count but no history of the resource, so it probes the host and leaves it stopped."""
-    first = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
-    (standby,) = (node for name, node in lab.nodes.items() if name != first)
+    _, standby = active_and_standby(lab)
     standby.run(["attrd_updater", f"--name=fail-count-{DATABASES}#start_0", "--update=INFINITY"]).checked()
     eventually_sync(lambda: "Stopped" in resources(standby), within_s=10, every_s=0.5)
     # No command has Pacemaker 3 probe a host and keep its fail count.
@@ -314,12 +313,6 @@ def test_one_host_stays_active_after_a_split_brain_and_the_other_replicates_it(l
     eventually_sync(lambda: all(one.read_text().split()[1:] == [kept, *lab.nodes] for one in records), within_s=20)
 
 
-def active_and_standby(lab: Lab) -> tuple[Node, Node]:
-    name = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
-    (standby,) = (node for node in lab.nodes.values() if node.name != name)
-    return lab.nodes[name], standby
-
-
 def replicate_a_change_and_revert(lab: Lab, reverted: Node, standby: Node, disk: Path) -> None:
     """Declare the network `late`, which only the standby has afterwards. The standby is off before and after."""
     network = "{kind: Network, name: late, spec: {cidr: 10.7.0.0/24}}"
@@ -371,17 +364,15 @@ def test_reverted_host_that_started_alone_steps_down_for_a_standby_with_a_later_
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_standby_reports_the_changes_that_a_reverted_host_of_the_same_term_lacks(lab: Lab, tmp_path: Path) -> None:
     reverted, standby = revert_while_alone(lab, tmp_path / "disk", reboots=1)
-    report = r"the active host lacks 1 acknowledged change to Network/late; the only copy is in \*(\S+)"
-    found = eventually_sync(
-        lambda: re.search(report, reverted.run(["ovenbird", "events"]).stdout), within_s=60, every_s=1
-    )
-    assert "10.7.0.0/24" in standby.path(f"{Layout().database_file(Database.OVENBIRD)}{found[1]}").read_text()
+    (loss,) = eventually_sync(lambda: losses(reverted), within_s=60, every_s=1)
+    assert (loss["host"], loss["summary"]) == (standby.name, "ovenbird has lost 1 acknowledged change: Network/late")
+    assert "10.7.0.0/24" in standby.path(loss["archive"]).read_text()
+    assert "10.7.0.0/24" in standby.run(["ovenbird", "db", "lost", loss["id"]]).stdout
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_former_active_host_is_not_promoted_for_a_score_that_its_agent_has_not_withdrawn_yet(lab: Lab) -> None:
-    former = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
-    (successor,) = (node for node in lab.nodes.values() if node is not former)
+    former, successor = active_and_standby(lab)
     slow_agent = Stop(lab=lab, node=former.name, daemon="agent", limit_s=120)
     slow_agent.inject()
     successor.run(["attrd_updater", f"--name={SCORE}", "--update=500"]).checked()
@@ -419,10 +410,9 @@ def test_host_without_a_lease_starts_no_later_term(lab: Lab) -> None:
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))
 def test_only_host_is_promoted_again_before_its_failure_expires(lab: Lab) -> None:
-    node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
-    (standby,) = set(lab.nodes) - {node.name}
-    PowerOff(lab=lab, node=standby, limit_s=300).inject()
-    eventually_sync(lambda: standby not in Host(node).path("/var/lib/ovenbird/term").read_text(), within_s=60)
+    node, standby = active_and_standby(lab)
+    PowerOff(lab=lab, node=standby.name, limit_s=300).inject()
+    eventually_sync(lambda: standby.name not in Host(node).path("/var/lib/ovenbird/term").read_text(), within_s=60)
     assert node.run(["nft", "flush", "set", "inet", "ovenbird_lease", "held"]).ok
     eventually_sync(lambda: not Host(node).path(ACTIVE).exists(), within_s=10)
     eventually_sync(Host(node).path(ACTIVE).exists, within_s=8)

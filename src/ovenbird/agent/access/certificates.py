@@ -20,13 +20,14 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.pki.certificate_renewal import inspect_certificate, other_host_has_ca_key, renew
-from ovenbird.pki.key_files import CA_KEY
+from ovenbird.pki.key_files import CA_KEY, delete_fallback, keep_fallback, restore_fallback
 from ovenbird.plan.operations.ca_rotation import ca_rotation
 from ovenbird.plan.status.certificates import (
     ca_source,
     describe_expiry,
     is_renewal_overdue,
     is_renewal_requested,
+    is_valid_at,
     rejoin_hint,
     remaining_validity_s,
     renewal_reason,
@@ -108,7 +109,10 @@ class CertificateRenewer:
         try:
             if why:
                 source = ca_source(found, self._host, rotation)
-                await asyncio.to_thread(renew, self.cluster, self._host, self._keys, source)
+                is_routine = not (is_requested or rotation or found.signs) and is_valid_at(found, now_s)
+                await asyncio.to_thread(
+                    self._renew, source, is_routine=is_routine, is_early=now_s < (found.begins_s or 0)
+                )
             else:
                 await asyncio.to_thread(self._delete_ca_key)
         except (OvenbirdError, OSError, ValueError) as error:
@@ -121,6 +125,16 @@ class CertificateRenewer:
             self._schedule_retry(renewal_reason(renewed, self._host, now_s, rotation=rotation))
             _log.warning(CERTIFICATE_RENEWED, extra={"why": why, "now": describe_expiry(renewed, now_s)})
         return renewed
+
+    def _renew(self, source: str, *, is_routine: bool, is_early: bool) -> None:
+        """Get a new certificate. One that is not valid yet cannot request its successor, but the previous one can."""
+        if is_early and restore_fallback(self._keys):
+            return
+        if is_routine:
+            keep_fallback(self._keys)
+        elif not is_early:
+            delete_fallback(self._keys)
+        renew(self.cluster, self._host, self._keys, source)
 
     def _schedule_retry(self, why: str) -> None:
         """Delay the next attempt for this reason, with exponential backoff."""

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.agent.identity import has_address
-from ovenbird.central.raft.firewall import open_ports
+from ovenbird.central.databases.firewall import open_ports
 from ovenbird.central.retiring import abandon_databases, own_members, retirement_tasks
 from ovenbird.host.chassis.withdrawal import revert_pending_moves, withdraw
 from ovenbird.model.cluster import Cluster, Database, Host

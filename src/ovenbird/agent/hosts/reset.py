@@ -15,7 +15,7 @@ from pathlib import Path
 
 from ovenbird.agent.hosts.removal import stop_forwarding
 from ovenbird.agent.identity import agent_lock, find_host, has_address, is_agent_running, node_name
-from ovenbird.central.raft.firewall import open_ports
+from ovenbird.central.databases.firewall import open_ports
 from ovenbird.central.retiring import abandon_databases, database_files
 from ovenbird.host.chassis.withdrawal import revert_pending_moves
 from ovenbird.host.switch.underlay import read_underlay

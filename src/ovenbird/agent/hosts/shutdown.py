@@ -11,8 +11,7 @@ import logging
 import time
 from collections.abc import Callable
 
-from ovenbird.central.active_backup.tier import ActiveBackupTier
-from ovenbird.central.raft.tier import CentralTier
+from ovenbird.central.tier import Tier
 from ovenbird.model.layout import Layout
 
 HANDED_OVER = "host.handed_over"
@@ -31,7 +30,7 @@ class Shutdown:
     def __init__(
         self,
         layout: Layout,
-        tier: CentralTier | ActiveBackupTier | None,
+        tier: Tier | None,
         news: asyncio.Event,
         *,
         is_urgent: bool = True,

@@ -9,9 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ovenbird import __version__
-from ovenbird.central.active_backup.tier import ActiveBackupTier, Server
-from ovenbird.central.raft.member import Member
-from ovenbird.central.raft.tier import CentralTier
+from ovenbird.central.tier import DatabaseServer, Tier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.source import Southbound
 from ovenbird.host.gateways.announcing.confirmation import NextHopConfirmation
@@ -22,7 +20,6 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.records.clients import access_digest
 from ovenbird.model.reports.facts import (
-    PENDING,
     AnnouncementsReport,
     DaemonReport,
     GatewayHealthReport,
@@ -55,7 +52,7 @@ _known_versions: dict[Path, tuple[Running, str]] = {}
 
 
 async def gather_facts(
-    tier: CentralTier | ActiveBackupTier | None,
+    tier: Tier | None,
     chassis: Chassis | None,
     gateway_health: GatewayHealthChecks | None = None,
     southbound: Southbound | None = None,
@@ -72,11 +69,8 @@ async def gather_facts(
         northd = [tier.northd.spec] if tier.northd_is_wanted else []
         specs += [member.spec for member in tier.members.values()] + northd
         members = {database.short: await _member_report(member) for database, member in tier.members.items()}
-        if isinstance(tier, ActiveBackupTier):
-            members = {database.short: tier.completed(database, members[database.short]) for database in tier.members}
-            facts = replace(facts, corosync=PENDING if tier.is_corosync_pending else None)
         state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
-        facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
+        facts = tier.completed(replace(facts, databases=members, northd=state, disks=tier.disks.troubles()))
         facts = replace(facts, clients=access_digest(tier.served_clients) or None)
         facts = replace(facts, heartbeat_locks=WATCHED)
         answered |= {member.spec.name for db, member in tier.members.items() if members[db.short].term is not None}
@@ -162,7 +156,7 @@ def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:
     return found
 
 
-async def _member_report(member: Member | Server) -> MemberReport:
+async def _member_report(member: DatabaseServer) -> MemberReport:
     try:
         async with asyncio.timeout(_timeout_s(member.spec)):
             status = await member.status()

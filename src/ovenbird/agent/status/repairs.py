@@ -10,13 +10,12 @@ import logging
 import re
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from logging.handlers import BufferingHandler
 from typing import Any
 
-from ovenbird.central.active_backup.promotion import FORMER_KEPT
 from ovenbird.central.databases.consistency import DATABASE_INCONSISTENT
-from ovenbird.central.raft.file_watch import DATABASE_FILE_MISSING
+from ovenbird.central.databases.server import DATABASE_FILE_DAMAGED, DATABASE_FILE_MISSING
 from ovenbird.central.raft.lineage import DATABASE_DIVERGED, DATABASE_OUTDATED, DATABASE_REWOUND
 from ovenbird.central.raft.member import (
     DATABASE_ARCHIVED,
@@ -28,7 +27,6 @@ from ovenbird.host.chassis.chassis import SWITCH_REPAIRED
 from ovenbird.host.chassis.firewall.packet_filter import FILTER_RESTORED
 from ovenbird.host.chassis.southbound.source import REBUILT
 from ovenbird.host.switch.daemons import CONF_DB_REPLACED, CONF_DB_RESTORED
-from ovenbird.model.problems import first_few
 from ovenbird.model.records.losses import CHANGES_LOST
 from ovenbird.model.reports.facts import RepairReport
 from ovenbird.plan.chassis.repeats import Repeats
@@ -37,7 +35,6 @@ from ovenbird.process.daemons.supervisor import DAEMON_RETURNED, DAEMON_START_FA
 
 MAX_REPAIRS = 5
 MAX_TEXT_LENGTH = 200
-_LOSSES = (FORMER_KEPT, CHANGES_LOST)
 
 _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
     DAEMON_RETURNED: lambda fields: f"{fields['daemon']} exited{_exit_suffix(fields['why'])} and was restarted",
@@ -56,6 +53,9 @@ _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
         f"the {fields['database']} database server was stopped to protect its data: {fields['why']}"
     ),
     DATABASE_FILE_MISSING: lambda fields: f"the {fields['database']} database file was missing and is being recreated",
+    DATABASE_FILE_DAMAGED: lambda fields: (
+        f"the {fields['database']} database file was damaged; its archive is {fields['to']}" if "to" in fields else ""
+    ),
     DATABASE_INCONSISTENT: lambda fields: (
         f"the local {fields['database']} member could not apply a change and will be replaced"
     ),
@@ -76,22 +76,9 @@ _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
     DATABASE_ELECTION_FORCED: lambda fields: (
         f"the {fields['database']} database server was stopped: it is leaving the cluster but was elected leader again"
     ),
-    FORMER_KEPT: lambda fields: _describe_lost_changes(
-        fields["changes_lost"], fields["objects"], fields["files"], was_active=fields["was_active"]
-    ),
     REBUILT: lambda _fields: "SB was rebuilt, so ovn-controller's cached state of the old database was reset",
 }
 """Log event -> the text that is reported for it."""
-
-
-def _describe_lost_changes(changes: int | None, objects: Sequence[str], files: str, *, was_active: bool) -> str:
-    """Describe the changes that this host had and the active host lacks; "" if there were none."""
-    if changes == 0:
-        return ""
-    count = "an unknown number of" if changes is None else str(changes)
-    what = f"{count} acknowledged change{'' if changes == 1 else 's'}{f' to {first_few(objects)}' if objects else ''}"
-    loss = f"{what} had not been replicated when the host failed" if was_active else f"the active host lacks {what}"
-    return f"{loss}; the only copy is in {files}"
 
 
 def _exit_suffix(words: str) -> str:
@@ -138,7 +125,7 @@ class RepairCollector(logging.Handler):
             times, self._repeats[key] = self._repeats[key].unreported, self._repeats[key].reported(now_s)
             at_ms = max(came_ms, self._latest[-1].at_ms + 1 if self._latest else 0)
             counted = f"{text} ({times} times since the last report)" if times > 1 else text
-            self._latest.append(RepairReport(at_ms=at_ms, text=counted, is_loss=key.startswith(_LOSSES)))
+            self._latest.append(RepairReport(at_ms=at_ms, text=counted, is_loss=key.startswith(CHANGES_LOST)))
         return tuple(self._latest)
 
 

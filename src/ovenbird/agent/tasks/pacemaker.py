@@ -13,7 +13,7 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.reports.facts import PENDING
 from ovenbird.model.reports.heartbeat import is_reporting
-from ovenbird.pacemaker.cib import apply_resources
+from ovenbird.pacemaker.cib import apply_resources, lift_removal_ban
 from ovenbird.pacemaker.host import CONF, configure_host, is_externally_managed, read_conf, remove_node
 from ovenbird.pacemaker.shared import SharedSecrets, read_shared
 from ovenbird.pacemaker.status import own_addresses, query_pacemaker
@@ -43,6 +43,7 @@ async def set_up(
         check_external_pacemaker(site, await _first_report(host), CONF.read_text("utf-8", "replace"))
         tier.is_corosync_pending = False
         await apply_resources(site, alone=False)
+        await lift_removal_ban(host.name)
         return
     shared = read_shared() or await _fetch_shared(cluster, host)
     if shared is None:
@@ -58,6 +59,7 @@ async def set_up(
     await configure_host(site, shared)
     tier.is_corosync_pending = False
     await apply_resources(site, alone=True)
+    await lift_removal_ban(host.name)
     for line in (await run("crm_node", "--list")).splitlines():
         if (name := line.split()[1]) not in site.hosts:
             await remove_node(name)

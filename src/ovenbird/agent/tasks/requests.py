@@ -28,7 +28,7 @@ from ovenbird.model.records.marks import (
     LOGS_MARK,
     UUID_MARK,
 )
-from ovenbird.model.records.pause import current_pause
+from ovenbird.model.records.pause import is_in_effect, stored_pause
 from ovenbird.model.redaction import redacted
 from ovenbird.model.reports.connectivity import EndpointReport, EndpointRequest
 from ovenbird.model.reports.facts import HostFacts
@@ -191,8 +191,10 @@ class ClusterRequests:
 
 
 def _apply_pause(marks: Mapping[str, str]) -> None:
-    pause = current_pause(marks, time.time())
-    until_s = pause.until_s if pause is not None else 0
-    if until_s != repair_pause.until_s:
-        repair_pause.until_s = until_s
-        _log.warning(PAUSED if pause else RESUMED, extra={"until_s": until_s})
+    pause = stored_pause(marks)  # this host's clock may be wrong right now
+    span_s = (pause.since_s, pause.until_s) if pause is not None else (0, 0)
+    if span_s != (repair_pause.since_s, repair_pause.until_s):
+        was_paused = is_in_effect(repair_pause.since_s, repair_pause.until_s, time.time())
+        repair_pause.since_s, repair_pause.until_s = span_s
+        if (is_paused := is_in_effect(*span_s, time.time())) or was_paused:
+            _log.warning(PAUSED if is_paused else RESUMED, extra={"until_s": repair_pause.until_s})

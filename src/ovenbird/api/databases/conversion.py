@@ -68,7 +68,7 @@ def conversion_routes(service: ControllerService, layout: Layout) -> list[Call]:
             return await respond(service, await request(), wait=False)
         await service.store.ready(READY_S)
         latest = next((each for each in reversed(records.all()) if each.kind is kind), None)
-        if latest is not None and latest.arguments == arguments and time.time() - latest.ended_s < JUST_ENDED_S:
+        if latest is not None and latest.arguments == arguments and abs(time.time() - latest.ended_s) < JUST_ENDED_S:
             return _progress(await records.wait(latest.id))
         started = await request()
         return _progress(started) if isinstance(started, Operation) else started

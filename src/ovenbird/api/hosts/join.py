@@ -23,6 +23,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.routing import BaseRoute
 
+from ovenbird.api.databases.acknowledgment import acknowledging
 from ovenbird.api.hosts.endpoints import tunnel_peers
 from ovenbird.api.hosts.join_limits import Limits, attribute_to
 from ovenbird.api.hosts.join_schemas import (
@@ -95,7 +96,10 @@ def make_join_app(
 def join_calls(service: ControllerService, remove: Callable[[str, bool], Awaitable[Removed]]) -> list[Call]:
     """Return the join endpoints. `remove(host, force)` removes a host."""
     endpoint = JoinEndpoint(service)
-    call = partial(Call, right=Permission.NONE, around=Limits().wrap)
+    limits = Limits()
+    call = partial(
+        Call, right=Permission.NONE, around=lambda handler: limits.wrap(acknowledging(service.store, handler))
+    )
 
     async def leave(request: Request, body: Leave) -> Removed:
         """Remove the calling host from the cluster.

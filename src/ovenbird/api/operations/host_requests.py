@@ -17,6 +17,7 @@ from ovenbird.controller.records.requests import request_text, require_same_requ
 from ovenbird.controller.store.event_log import current_requester
 from ovenbird.controller.store.store import Store
 from ovenbird.controller.store.writer import Proposal
+from ovenbird.model.clock import is_pending
 from ovenbird.model.errors import Refused
 from ovenbird.model.records.requests import HostRequest, read_request
 from ovenbird.model.reports.facts import HostFacts
@@ -87,7 +88,7 @@ async def request_from_hosts(
 def running_request(store: Store, kind: RequestKind) -> HostRequest | None:
     """Return the request of this kind that some central host is waiting for."""
     found = read_request(HostRequest, request_text(store.state, kind.mark))
-    return found if found is not None and found.until_s > time.time() else None
+    return found if found is not None and is_pending(found.until_s, time.time()) else None
 
 
 def _propose_request(store: Store, kind: RequestKind, order: HostRequest, hosts: Collection[str]) -> Proposal[None]:

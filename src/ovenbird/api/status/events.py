@@ -197,7 +197,11 @@ class EventCalls:
 
     def _record_refusal(self, error: Refused, caller: event_log.Requester) -> None:
         text, since_ms = f"refused: {error.message}", int(1000 * time.time()) - REFUSAL_INTERVAL_MS
-        if any((each.by, each.text) == (caller.name, text) for each in self.since(since_ms)):
+        if any(
+            (each.by, each.text) == (caller.name, text)
+            for each in self.since(since_ms)
+            if each.at_ms < since_ms + 2 * REFUSAL_INTERVAL_MS
+        ):
             return
 
         async def note() -> None:
@@ -224,7 +228,7 @@ def event_calls(events: EventCalls) -> list[Call]:
 
 def event_id(event: EventRecord) -> str:
     """Return the id of an event, which is the same on every host."""
-    content = "\n".join(map(str, asdict(event).values()))
+    content = "\n".join(map(str, (value for name, value in asdict(event).items() if name != "number")))
     return f"{event.at_ms}-{zlib.crc32(content.encode('utf-8', 'backslashreplace')):08x}"
 
 

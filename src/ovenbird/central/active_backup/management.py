@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from ovenbird.central.active_backup.promotion import PeerAttributes, Promotion
+from ovenbird.central.active_backup.attributes import PeerAttributes
+from ovenbird.central.active_backup.promotion import Promotion
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.plan.pacemaker.promotion import better_connected

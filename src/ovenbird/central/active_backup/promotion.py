@@ -1,8 +1,7 @@
-"""Keeps this host's active-backup replicas in sync, and sets its promotion score in Pacemaker.
+"""Observes this host's active-backup databases and their peers, and carries out `plan.pacemaker.promotion`.
 
-Hosts exchange their state through Pacemaker node attributes, which disappear when a host leaves.
-`plan.pacemaker.promotion` makes the decisions. This module must never promote a host: the OCF agent does that when
-Pacemaker requests it.
+This module must never promote a host: it sets the promotion score and prepares the next term, which the OCF agent
+begins when Pacemaker requests it.
 """
 
 from __future__ import annotations
@@ -11,162 +10,57 @@ import asyncio
 import fcntl
 import json
 import logging
-import re
-import shutil
 import time
-from collections.abc import Collection, Mapping
-from contextlib import suppress
-from pathlib import Path
-from typing import Any, Protocol
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
 
-from ovenbird.central.active_backup.replica_file import query_file
-from ovenbird.model.cluster import Database
+from ovenbird.central.active_backup import replica_file
+from ovenbird.central.active_backup.attributes import PeerAttributes
+from ovenbird.central.active_backup.copies import LocalCopies
+from ovenbird.central.active_backup.server import Server
+from ovenbird.central.active_backup.standby import Standby
+from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import to_json
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.plan.databases.terms import NbPosition
 from ovenbird.plan.pacemaker.promotion import (
+    Action,
+    Archive,
+    Bar,
+    Follow,
+    Hold,
+    ListStandbys,
+    Memory,
     PromotionDecision,
     PromotionState,
-    ReplicaStatus,
-    Term,
+    StoreTerm,
     decide_promotion,
-    first_missing_revision,
     force_promotion,
-    read_replica_status,
-    read_term,
+    may_prepare_term,
+    next_record,
 )
-from ovenbird.process.atomic_file import move_into_place, read_or_empty, write_atomically
-from ovenbird.process.command import CommandFailed, run
+from ovenbird.plan.pacemaker.record import ReplicaStatus, Term, read_term
+from ovenbird.process.atomic_file import PRIVATE, read_or_empty, write_atomically
+from ovenbird.process.procfs import uptime_s
 from ovenbird.process.tasks import run_together
 
-FORMER_KEPT = "databases.former_copy_kept"
 FOLLOWING = "databases.following"
 FOLLOWING_DELAYED = "databases.following_delayed"
+STANDBYS_CHANGED = "databases.standbys_changed"
 SCORE_CHANGED = "databases.may_lead"
 LOOK_FAILED = "databases.look_failed"
 ATTRIBUTES_RESTORED = "databases.attributes_restored"
 
 CHECK_INTERVAL_S = 1.0
 AUDIT_INTERVAL_S = 5.0
-MAX_ARCHIVES = 3
-"""Number of copies kept of data that replication has replaced."""
-SETTLED_S = 30.0
-"""Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
+HANDOVER_POLL_S = 0.01
+HANDOVER_S = 60.0
 LEASE_S = 4
 """The same as in the OCF agent."""
-STANDING = "ovenbird-standing"
-TAKEN_OVER = "ovenbird-taken-over"
-IDLE_REVISION = "ovenbird-idle-revision"
-"""The term and the revision of a replica, while no host is active. The term is 0 if the replica was not in sync."""
-REACH = "ovenbird-management"
-SCORE = "master-ovenbird-databases"
-"""The attribute in which crm_master(8) stores the resource's promotion score."""
-_NO_QUORUM = 106
-"""Exit status of crm_node(8)."""
-_VALUE = re.compile(r'host="([^"]*)" value="([^"]*)"')
 
 _log = logging.getLogger(__name__)
-
-
-class Follower(Protocol):
-    """The replication interface of one database server."""
-
-    @property
-    def file(self) -> Path:
-        """Return its database file."""
-
-    @property
-    def followed(self) -> int:
-        """Return the term that it has been set to replicate from, or 0 if there is none."""
-
-    async def follow(self, number: int, host: str) -> None:
-        """Start replicating from `host`, the active host of term `number`."""
-
-    async def replicates(self) -> bool:
-        """Whether it is an in-sync replica of the active database."""
-
-    async def query_active(self, host: str, transaction: str) -> str:
-        """Return the result of a read-only transaction on the active host `host`. Raises `OvenbirdError`."""
-
-
-class PeerAttributes:
-    """The state that hosts exchange through Pacemaker node attributes."""
-
-    async def standings(self) -> dict[str, ReplicaStatus]:
-        """Return the published state of each online host. Raises `OvenbirdError`."""
-        output = await run("attrd_updater", f"--name={STANDING}", "--query", "--all")
-        return {host: read_replica_status(value) for host, value in _VALUE.findall(output)}
-
-    async def taken_over(self, number: int) -> int | None:
-        """Return the desired-state revision at the start of a term, or None if unknown. Raises `OvenbirdError`."""
-        output = await run("attrd_updater", f"--name={TAKEN_OVER}", "--query", "--all")
-        begun = dict(value.split() for _, value in _VALUE.findall(output) if len(value.split()) == 2)
-        return int(begun[str(number)]) if str(number) in begun else None
-
-    async def publish_taken_over(self, words: str) -> None:
-        """Publish the revision at which this host's term began. Raises `OvenbirdError`."""
-        await _set_private_attribute(TAKEN_OVER, words)
-
-    async def idle_revisions(self) -> dict[str, tuple[int, int]]:
-        """Return the term and the revision that each online host has published. Raises `OvenbirdError`."""
-        output = await run("attrd_updater", f"--name={IDLE_REVISION}", "--query", "--all")
-        pairs = ((host, re.fullmatch(r"(\d+) (\d+)", value)) for host, value in _VALUE.findall(output))
-        return {host: (int(pair[1]), int(pair[2])) for host, pair in pairs if pair}
-
-    async def publish_idle_revision(self, pair: tuple[int, int] | None) -> None:
-        """Publish or withdraw the term and the revision of this host's replica. Raises `OvenbirdError`."""
-        await _set_private_attribute(IDLE_REVISION, f"{pair[0]} {pair[1]}" if pair else "-")
-
-    async def reach(self) -> dict[str, int]:
-        """Return how well each online host is connected to the management network. Raises `OvenbirdError`."""
-        output = await run("attrd_updater", f"--name={REACH}", "--query", "--all")
-        return {host: int(value) for host, value in _VALUE.findall(output) if value.isdecimal()}
-
-    async def publish_reach(self, reach: int | None) -> None:
-        """Publish or withdraw that for this host. Raises `OvenbirdError`."""
-        await _set_private_attribute(REACH, "-" if reach is None else str(reach))
-
-    async def has_majority(self) -> bool:
-        """Whether this host has Corosync quorum. Raises `OvenbirdError`."""
-        try:
-            return (await run("crm_node", "--quorum")).strip() == "1"
-        except CommandFailed as error:
-            if error.status != _NO_QUORUM:
-                raise
-            return False
-
-    async def cancel_wait_for_all(self) -> None:
-        """Cancel Corosync's wait_for_all after a cold start, so that this host gets quorum without the others."""
-        await run("corosync-cmapctl", "-s", "quorum.cancel_wait_for_all", "u8", "1")
-
-    async def publish(self, standing: ReplicaStatus) -> None:
-        """Publish this host's state to the other hosts. Raises `OvenbirdError`."""
-        await _set_private_attribute(STANDING, str(standing))
-
-    async def scores(self) -> dict[str, int]:
-        """Return the promotion score of each host that may be promoted. Raises `OvenbirdError`."""
-        output = await run("attrd_updater", f"--name={SCORE}", "--query", "--all")
-        return {host: int(value) for host, value in _VALUE.findall(output) if value}
-
-    async def set_score(self, score: int | None) -> None:
-        """Set this host's promotion score, or delete it to forbid promotion. Raises `OvenbirdError`."""
-        await run("attrd_updater", f"--name={SCORE}", *(("--delete",) if score is None else (f"--update={score}",)))
-
-    async def is_published(self, host: str, step: PromotionDecision) -> bool:
-        """Whether pacemaker-attrd has a host's state, and the CIB has its score. Raises `OvenbirdError`."""
-        query = ("--query", f"--node={host}", "--lifetime=reboot", f"--name={SCORE}", "--default=-", "--quiet")
-        score, standings = (await run("crm_attribute", *query)).strip(), await self.standings()
-        return score == ("-" if step.score is None else str(step.score)) and standings.get(host) == step.status
-
-    async def refresh_cib(self) -> None:
-        """Write the attributes to the CIB again, which an unchanged value does not. Raises `OvenbirdError`."""
-        await run("attrd_updater", "--refresh")
-
-
-async def _set_private_attribute(name: str, value: str) -> None:
-    """Set a private node attribute. Unlike a normal attribute, it does not trigger Pacemaker's scheduler."""
-    await run("attrd_updater", f"--name={name}", f"--update={value}", "--private")
 
 
 class Promotion:
@@ -174,28 +68,35 @@ class Promotion:
 
     def __init__(
         self,
+        cluster: Cluster,
         host: str,
-        centrals: Collection[str],
-        servers: Mapping[Database, Follower],
+        servers: Mapping[Database, Server],
         layout: Layout,
+        *,
+        copies: LocalCopies,
+        standby: Standby,
         peers: PeerAttributes | None = None,
     ) -> None:
+        self._cluster = cluster
         self._host = host
-        self._centrals = centrals
         self._servers = servers
         self._layout = layout
         self._peers = peers or PeerAttributes()
+        self._copies = copies
+        self._standby = standby
         self._step: PromotionDecision | None = None
+        self._memory = Memory()
+        self._awake_s = time.monotonic()
+        self._frozen_s = 0.0
+        """The longest time for which this process has not run since the last decision."""
         self.better_connected = ""
-        self._begun = 0
-        self._is_idle: bool | None = None
-        """Whether no host was active when the revision was last published; None: it must be published."""
         self._is_lost = False
         """Whether Pacemaker lacks what this host has published."""
-        self._follow_error = ""
-        self._is_loss_reported = False
-        """Whether the replicas are archived, and their lost changes logged, since replication last started."""
-        self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
+        self._is_archived = False
+        """Whether the replicas are unchanged since they were archived."""
+        self._archive_error: str | None = None
+        self._nb_position = NbPosition()
+        self._received = ""
 
     @property
     def is_barred(self) -> bool:
@@ -209,7 +110,18 @@ class Promotion:
 
     async def run(self) -> None:
         """Check periodically until cancelled. Survives restarts of Pacemaker."""
-        await run_together(self._keep_checking, self._audit_attributes)
+        await run_together(self._keep_checking, self._audit_attributes, self._watch_handover, self._watch_freezes)
+
+    async def _watch_freezes(self) -> None:
+        """Tell a frozen host from a check that only waits for Pacemaker."""
+        while True:
+            self._note_awake()
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def _note_awake(self) -> float:
+        before_s, self._awake_s = self._awake_s, time.monotonic()
+        self._frozen_s = max(self._frozen_s, self._awake_s - before_s - CHECK_INTERVAL_S)
+        return self._frozen_s
 
     async def _audit_attributes(self) -> None:
         """Notice that Pacemaker has lost this host's attributes. A slow CIB must not delay the other checks.
@@ -222,12 +134,36 @@ class Promotion:
             await asyncio.sleep(AUDIT_INTERVAL_S)
             with suppress(OvenbirdError):
                 if step is not None and not await self._peers.is_published(self._host, step):
-                    self._is_lost = self._step == step
+                    now = self._step
+                    self._is_lost = now is not None and (now.status, now.score) == (step.status, step.score)
+
+    async def _watch_handover(self) -> None:
+        """Tell a host that is being demoted when this one has its last changes."""
+        async for _ in self._copies.replica.changes():
+            marker, began_s = self._copies.handover, time.monotonic()
+            while marker == self._copies.handover and marker != self._received:
+                with suppress(OvenbirdError, OvsdbError):
+                    if await self._copies.has_handover(marker):
+                        await self._confirm_handover(marker)
+                        break
+                waited_s = time.monotonic() - began_s
+                if waited_s > HANDOVER_S:
+                    self._received = marker
+                await asyncio.sleep(min(HANDOVER_POLL_S + waited_s / 10, CHECK_INTERVAL_S))
+
+    async def _confirm_handover(self, marker: str) -> None:
+        """Prepare the next term first, because the promotion follows at once."""
+        self._nb_position = await self._copies.nb_position()
+        with _locked_record(self._layout) as record:
+            if record is not None and self._layout.databases_next_term.exists():
+                self._prepare_term(record)
+        await self._peers.publish_received(marker)
+        self._received = marker
 
     async def _keep_checking(self) -> None:
         last_error = ""
         while True:
-            self._step, self._begun, self._is_idle = None, 0, None
+            self._step, self._memory = None, Memory()
             await self._announce()
             try:
                 while True:
@@ -244,137 +180,136 @@ class Promotion:
         """Wait for Pacemaker and publish this host's initial state."""
         while True:
             record, is_active = read_term(read_or_empty(self._layout.term_file)), self._layout.databases_active.exists()
+            in_sync = await self._standby.replicates()
+            if in_sync or is_active:  # only the agent was restarted, and the first check must not withdraw the score
+                with suppress(OvsdbError):
+                    await self._copies.replica.ready(timeout_s=AUDIT_INTERVAL_S)
+            standing = ReplicaStatus(
+                term=record, is_active=is_active, in_sync=in_sync, is_loading=not (in_sync or is_active)
+            )
             try:
-                # First, because the last active host resumes as soon as it sees this host's state.
-                await self._publish_revision(record, is_idle=not is_active)
-                standing = ReplicaStatus(term=record, is_active=is_active, in_sync=await self._replicate())
                 return await self._peers.publish(standing)
             except OvenbirdError:
                 await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def _publish_revision(self, record: Term, *, is_idle: bool) -> None:
-        """Publish this replica's revision when the last active host is gone, and withdraw it when a host is active."""
-        if is_idle is not self._is_idle:
-            pair = None
-            if is_idle:
-                revision = 0
-                with suppress(OvenbirdError):  # a failover must not depend on it, and the terms can still be compared
-                    revision = await _revision_in(self._layout.database_file(Database.OVENBIRD))
-                pair = record.number if self._host in record.successors else 0, revision
-            await self._peers.publish_idle_revision(pair)
-            self._is_idle = is_idle
-
     async def _check(self) -> None:
         is_lost, self._is_lost = self._is_lost, False
-        if is_lost:
-            self._begun, self._is_idle = 0, None
-        before = read_or_empty(self._layout.term_file)
-        # Check this first: it corrects `followed`, and the peers' state read afterwards explains a failure.
-        replicates = await self._replicate()
-        others = await self._peers.standings()
-        others.pop(self._host, None)
-        is_idle = not (self._layout.databases_active.exists() or any(one.is_active for one in others.values()))
-        await self._publish_revision(read_term(before), is_idle=is_idle)
-        revisions = await self._peers.idle_revisions() if is_idle and others else {}
-        has_majority = await self._peers.has_majority()  # read last: a host that left may have cost the quorum
-        seen = PromotionState(
-            host=self._host,
-            record=read_term(before),
-            others=others,
-            is_active=self._layout.databases_active.exists(),
-            followed=min(server.followed for server in self._servers.values()),
-            replicates=replicates,
-            has_majority=has_majority,
-            is_settled=self._is_settled(others, has_majority=has_majority),
-            undeclared=frozenset(others).difference(self._centrals),
-            revisions=revisions,
-            better_connected=self.better_connected,
-            has_lost_lease=self._has_lost_lease(),
-        )
-        step = decide_promotion(seen, was_successor=self._step is not None and self._step.is_successor)
-        if step.status.is_active and self._begun != step.status.term.number:
-            await self._peers.publish_taken_over(read_or_empty(self._layout.taken_over).strip())
-            self._begun = step.status.term.number
-        await self._archive_and_follow(seen, step)
-        if _write_term_if_unchanged(self._layout.term_file, before, step.status.term):
-            await self._publish(step, is_lost=is_lost)
-        if step.score is not None and not others and not has_majority:
+        seen = await self._observe()
+        step = decide_promotion(seen, self._memory)
+        with _locked_record(self._layout) as record:
+            if record != seen.record or self._layout.databases_active.exists() != seen.is_active:
+                self._is_lost |= is_lost
+                return  # the OCF agent is promoting or demoting this host
+            if step.status.term != record:
+                write_atomically(self._layout.term_file, f"{step.status.term}\n")
+            if may_prepare_term(seen, step.status.term):
+                self._prepare_term(step.status.term)
+            else:
+                self._layout.databases_next_term.unlink(missing_ok=True)
+            self._memory = step.memory
+            if seen.missed_checks >= int(self._frozen_s / CHECK_INTERVAL_S):
+                self._frozen_s = 0.0
+            with suppress(OvsdbError, OSError):  # a server is still starting; the next check retries
+                for action in step.actions:
+                    await self._take(action, step.status.term)
+        await self._publish(step, is_lost=is_lost)
+        if step.score is not None and not seen.others and not seen.has_majority:
             await self._peers.cancel_wait_for_all()
 
-    async def _archive_and_follow(self, seen: PromotionState, step: PromotionDecision) -> None:
-        """Start replicating from a new active host. First archive the data that this may destroy."""
-        source, own, missing = "", {}, None
-        if step.follow not in (0, seen.followed):
-            active = next(name for name, one in seen.others.items() if one.is_active and one.term.number == step.follow)
-            try:
-                own, theirs = await _histories(self._servers[Database.OVENBIRD], active)
-                source, missing = active, first_missing_revision(own, theirs)
-            except OvenbirdError as error:  # its ports may not be open yet; the next check retries
-                if str(error) != self._follow_error:
-                    _log.info(FOLLOWING_DELAYED, extra={"term": step.follow, "error": str(error)})
-                self._follow_error = str(error)
-        # Only the record says that this host was active, and it can be replaced before any host is seen to be active.
-        if seen.record.active == self._host and (source or step.status.term.active != self._host):
-            number = step.follow or step.status.term.number
-            await self._archive(seen.record, await self._peers.taken_over(number) if missing is None else missing - 1)
-        elif missing is not None and not self._is_loss_reported:
-            # A reverted host repeats the numbers of terms, so the number alone may be that of an earlier archive.
-            await self._archive(seen.record, missing - 1, suffix=f"-{own[missing][:8]}")
-        if source:
-            await self._follow(step.follow, source)
+    async def _observe(self) -> PromotionState:
+        record, is_active = read_term(read_or_empty(self._layout.term_file)), self._layout.databases_active.exists()
+        # Check this first: it corrects `followed`, and the peers' state read afterwards explains a failure.
+        replicates = not is_active and await self._standby.replicates()
+        is_serving = is_active and await self._serve()
+        if is_active:
+            self._is_archived = False
+        with suppress(OvsdbError):
+            if self._copies.clients[Database.NB].connected:
+                self._nb_position = await self._copies.nb_position()
+        copy, others = self._copies.copy, await self._peers.standings()
+        others.pop(self._host, None)
+        has_left = bool(is_active and copy and copy.term and copy.term.standbys.keys() - others.keys())
+        return PromotionState(
+            host=self._host,
+            record=record,
+            others=others,
+            copy=copy,
+            is_active=is_active,
+            is_serving=is_serving,
+            followed=min(server.followed for server in self._servers.values()),
+            replicates=replicates,
+            is_receiving=self._standby.is_receiving,
+            bars=await self._peers.bars(),
+            damaged=tuple(database.short for database, server in self._servers.items() if server.is_damaged),
+            unfenced=await self._peers.unfenced() if has_left else frozenset(),
+            undeclared=frozenset(others).difference(host.name for host in self._cluster.centrals),
+            better_connected=self.better_connected,
+            has_lost_lease=is_active and self._has_lost_lease(),
+            missed_checks=int(self._note_awake() / CHECK_INTERVAL_S),
+            has_majority=await self._peers.has_majority(),  # read last: a host that left may have cost the quorum
+        )
+
+    async def _take(self, action: Action, record: Term) -> None:
+        match action:
+            case Archive() if not self._is_archived:
+                await self._archive()
+            case Follow(number, host):
+                for server in self._servers.values():
+                    await server.follow(number, host)
+                self._is_archived = False
+                _log.info(FOLLOWING, extra={"term": number})
+            case Hold():
+                for server in self._servers.values():
+                    await server.hold()
+            case StoreTerm():
+                await self._copies.store_term(record.number)
+            case ListStandbys(hosts):
+                await self._copies.list_standbys(hosts)
+                _log.info(STANDBYS_CHANGED, extra={"standbys": sorted(hosts)})
+            case Bar(host, number):
+                await self._peers.set_bar(host, number)
+
+    async def _archive(self) -> None:
+        """Archive the replicas, except SB, which ovn-northd and the chassis write again. Raises `OSError`."""
+        terms = copy.terms if (copy := self._copies.copy) else ()
+        try:
+            for database in (Database.OVENBIRD, Database.NB):
+                await replica_file.archive(self._layout, database, replica_file.FORMER, terms)
+        except OSError as error:
+            if error.strerror != self._archive_error:
+                _log.error(FOLLOWING_DELAYED, extra={"error": f"the replicas cannot be archived: {error}"})
+            self._archive_error = error.strerror
+            raise
+        self._is_archived, self._archive_error = True, None
+
+    def _prepare_term(self, record: Term) -> None:
+        """Write what the OCF agent needs to begin the term that follows a record."""
+        term = self._copies.next_term(record.number + 1, self._nb_position)
+        following = next_record(record, term)
+        with suppress(OvsdbError):  # the server is restarting, and what was prepared before still holds
+            beginning = self._copies.as_text(self._copies.beginning(term))
+            write_atomically(self._layout.databases_next_term, f"{record}\n{following}\n{beginning}\n", mode=PRIVATE)
 
     def _has_lost_lease(self) -> bool:
         renewed_s = read_or_empty(self._layout.databases_renewed).strip()
-        return renewed_s.isdecimal() and int(time.clock_gettime(time.CLOCK_BOOTTIME)) - int(renewed_s) > LEASE_S
+        return renewed_s.isdecimal() and uptime_s() - int(renewed_s) > LEASE_S
 
-    def _is_settled(self, others: Mapping[str, ReplicaStatus], *, has_majority: bool) -> bool:
-        together, since_s = self._together
-        if not has_majority or together != frozenset(others):
-            self._together = frozenset(others), time.monotonic()
-            return False
-        return time.monotonic() - since_s > SETTLED_S
-
-    async def _replicate(self) -> bool:
+    async def _serve(self) -> bool:
         try:
-            return all(await asyncio.gather(*(server.replicates() for server in self._servers.values())))
+            return all(
+                one.is_leader for one in await asyncio.gather(*(each.status() for each in self._servers.values()))
+            )
         except (OvsdbError, OSError):
             return False
-
-    async def _follow(self, number: int, active: str) -> None:
-        """Replicate from the active host of a term."""
-        try:
-            for server in self._servers.values():
-                await server.follow(number, active)
-        except (OvsdbError, OSError):
-            return  # a server is still starting; the next check retries
-        self._is_loss_reported, self._follow_error = False, ""
-        _log.info(FOLLOWING, extra={"term": number})
-
-    async def _archive(self, record: Term, shared: int | None, suffix: str = "") -> None:
-        """Archive the replicas, and log their changes after `shared`, the last revision that the active host has."""
-        mark = f"former-{record.number}{suffix}"
-        for server in self._servers.values():
-            archive = server.file.with_name(f"{server.file.name}.{mark}")
-            if not archive.exists():
-                temporary = archive.with_suffix(".half")
-                temporary.unlink(missing_ok=True)
-                temporary.touch(mode=0o600)  # the Ovenbird database contains BGP passwords
-                await asyncio.to_thread(shutil.copyfile, server.file, temporary)
-                await asyncio.to_thread(move_into_place, temporary, archive)
-            for older in sorted(server.file.parent.glob(f"{server.file.name}.former-*"), key=_age_s)[MAX_ARCHIVES:]:
-                older.unlink()
-        copy = self._layout.database_file(Database.OVENBIRD)
-        lost, count = await _changes_after(copy.with_name(f"{copy.name}.{mark}"), shared)
-        extra = {"term": record.number, "files": f"*.{mark}", "changes_lost": count, "objects": lost}
-        extra["was_active"] = record.active == self._host
-        (_log.warning if count != 0 else _log.info)(FORMER_KEPT, extra=extra)
-        self._is_loss_reported = count != 0
 
     async def _publish(self, step: PromotionDecision, *, is_lost: bool) -> None:
         last, self._step = None if is_lost else self._step, step
         if last is None or last.blocker != step.blocker:
             write_atomically(self._layout.databases_held, json.dumps(to_json(step.blocker)) if step.blocker else "")
+        write_atomically(self._layout.databases_current, "" if step.score is None else f"{uptime_s()}\n")
         try:
+            if last is None:
+                await self._peers.publish_received(self._received)
             if last is None or last.status != step.status:
                 await self._peers.publish(step.status)
             if last is None or last.score != step.score:
@@ -389,57 +324,24 @@ class Promotion:
 
 
 async def force_local_promotion(host: str, gone: Collection[str], layout: Layout) -> None:
-    """Allow this host's replicas to be promoted although other hosts may have had newer data. Raises Refused."""
-    before = read_or_empty(layout.term_file)
+    """Allow this host's replicas to be promoted although they are damaged or may be outdated. Raises Refused."""
     others = {name: one for name, one in (await PeerAttributes().standings()).items() if name != host}
-    if not _write_term_if_unchanged(layout.term_file, before, force_promotion(host, read_term(before), others, gone)):
-        raise Refused(
-            "the databases are being promoted right now", code="is_active", subject=host, hint="check `ovenbird status`"
-        )
+    if layout.databases_active.exists():
+        raise Refused(f"{host} has the active databases: there is nothing to recover", code="is_active", subject=host)
+    with _locked_record(layout, waits=True) as record:
+        assert record is not None
+        write_atomically(layout.term_file, f"{force_promotion(host, record, others, gone)}\n")
+        for database in Database:
+            layout.damaged_replica(database).unlink(missing_ok=True)
 
 
-async def _histories(server: Follower, active: str) -> list[dict[int, str]]:
-    """Return the UUID of each recent revision's row in a replica, and on the active host. Raises `OvenbirdError`."""
-    select = {"op": "select", "table": "History", "where": [["port", "==", ""]], "columns": ["revision", "_uuid"]}
-    # The replica is read first, because it may be replicating, and from its file, because its server may be starting.
-    own = await _query(server.file, select)
-    theirs = _rows(await server.query_active(active, json.dumps(["Ovenbird", select])))
-    return [{row["revision"]: row["_uuid"][1] for row in rows} for rows in (own, theirs)]
-
-
-async def _changes_after(copy: Path, revision: int | None) -> tuple[list[str], int | None]:
-    """Return the objects in a copy that are newer than a revision, and the number of changes (None if unknown)."""
-    if revision is None:
-        return [], None
-    objects = {"op": "select", "table": "Object", "where": [["revision", ">", revision]], "columns": ["kind", "name"]}
-    changed = await _query(copy, objects)
-    return sorted(f"{row['kind']}/{row['name']}" for row in changed), max(0, await _revision_in(copy) - revision)
-
-
-async def _revision_in(file: Path) -> int:
-    """Return the revision of the desired state in a file of the Ovenbird database. Raises `OvenbirdError`."""
-    rows = await _query(file, {"op": "select", "table": "Cluster", "where": [], "columns": ["revision"]})
-    return max((int(row["revision"]) for row in rows), default=0)
-
-
-async def _query(file: Path, select: Mapping[str, Any]) -> list[dict[str, Any]]:
-    return _rows(await query_file(file, json.dumps(["Ovenbird", select])))
-
-
-def _rows(result: str) -> list[dict[str, Any]]:
-    return list(json.loads(result)[0].get("rows", ()))  # an earlier schema may lack the table
-
-
-def _age_s(file: Path) -> float:
-    return -file.stat().st_mtime
-
-
-def _write_term_if_unchanged(file: Path, before: str, term: Term) -> bool:
-    """Write the term record unless the OCF agent has changed it meanwhile. Return False if it has."""
-    with file.with_name(f"{file.name}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if read_or_empty(file) != before:
-            return False
-        if str(term) != before.strip():
-            write_atomically(file, f"{term}\n")
-        return True
+@contextmanager
+def _locked_record(layout: Layout, *, waits: bool = False) -> Iterator[Term | None]:
+    """Keep the OCF agent from promoting this host, and provide the record; None if it is promoting it now."""
+    with layout.term_file.with_suffix(".lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
+        except BlockingIOError:
+            yield None
+        else:
+            yield read_term(read_or_empty(layout.term_file))

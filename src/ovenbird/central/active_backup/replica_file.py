@@ -1,44 +1,71 @@
-"""Reads the file of an active-backup database (ovsdb(5), "Standalone Format").
+"""Reads the file of an active-backup database (ovsdb(5), "Standalone Format"), and archives it.
 
-A power loss can leave the last record incomplete. ovsdb-server ignores such a record, but ovsdb-tool rejects the file.
+A server stops reading at a bad record and serves the rest, whether a power loss has torn the last record or the disk
+has damaged an earlier one. Only the first is harmless.
 """
 
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import re
-import shutil
-import tempfile
+import mmap
+import os
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import BinaryIO, NamedTuple
 
-from ovenbird.process.command import CommandFailed, run
+from ovenbird.central.databases.archives import Position, archive_name, request_examination
+from ovenbird.central.databases.frames import Frame, FrameReader
+from ovenbird.model.cluster import Database
+from ovenbird.model.layout import Layout
+from ovenbird.plan.databases.terms import StoredTerm
+from ovenbird.process.atomic_file import copy_atomically
 
-_HEADER = re.compile(rb"OVSDB JSON (\d{1,12}) ([0-9a-f]{40})\n")
-_HEADER_BYTES = 65
-
-
-def cut_off_damage(file: Path) -> None:
-    """Truncate a file at its first damaged record, as a server does before it writes. Raises `OSError`."""
-    size_bytes, intact_bytes = file.stat().st_size, 0
-    with file.open("r+b") as stream:
-        while header := _HEADER.fullmatch(stream.readline(_HEADER_BYTES)):
-            record = stream.read(min(int(header[1]), size_bytes))
-            if hashlib.sha1(record, usedforsecurity=False).hexdigest() != header[2].decode():
-                break
-            intact_bytes = stream.tell()
-        stream.truncate(intact_bytes)
+FORMER, DAMAGED = "former", "damaged"
+"""Why a file is archived."""
+_MAGIC = b"OVSDB JSON "
 
 
-async def query_file(file: Path, transaction: str) -> str:
-    """Return the result of a read-only transaction on a file, which is not changed. Raises `OvenbirdError`."""
-    try:
-        return await run("ovsdb-tool", "query", str(file), transaction)
-    except CommandFailed as failure:
-        try:
-            with tempfile.TemporaryDirectory(prefix="ovenbird-replica-") as directory:
-                copy = await asyncio.to_thread(shutil.copyfile, file, Path(directory, file.name))
-                await asyncio.to_thread(cut_off_damage, copy)
-                return await run("ovsdb-tool", "query", str(copy), transaction)
-        except OSError as error:
-            raise failure from error
+class Condition(NamedTuple):
+    """The condition of a file."""
+
+    intact_bytes: int
+    """How much of it a server reads."""
+    is_damaged: bool
+    """Whether intact records follow a bad one, or the schema is bad."""
+
+
+def frames(stream: BinaryIO) -> Iterator[tuple[int, Frame]]:
+    """Yield all intact records with their offsets, also those that follow a bad one."""
+    if not os.fstat(stream.fileno()).st_size:
+        return
+    reader, start = FrameReader(stream.fileno()), 0
+    with mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        while start >= 0:
+            if (frame := reader.frame_at(start)) is not None:
+                yield start, frame
+            start = frame.end if frame else content.find(_MAGIC, start + 1)
+
+
+def condition(file: Path) -> Condition:
+    """Check all records of a file. Raises `OSError`."""
+    intact_bytes = 0
+    with file.open("rb") as stream:
+        for start, frame in frames(stream):
+            if start != intact_bytes:
+                return Condition(intact_bytes, is_damaged=True)
+            intact_bytes = frame.end
+    return Condition(intact_bytes, is_damaged=not intact_bytes)
+
+
+async def archive(layout: Layout, database: Database, why: str, terms: Sequence[StoredTerm] | None) -> Path:
+    """Copy a file, and have it examined for lost changes unless `terms` is None. Raises `OSError`.
+
+    `terms` are those of this host's copy of the Ovenbird database, as far as they are known.
+    """
+    file = layout.database_file(database)
+    archived, copy = archive_name(file, why), file.with_suffix(".copy")
+    await asyncio.to_thread(copy_atomically, file, copy)
+    if terms is not None:
+        request_examination(layout, database, archived, Position(), terms=tuple(terms), is_disposable=why == FORMER)
+    copy.rename(archived)
+    return archived

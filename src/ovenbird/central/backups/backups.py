@@ -21,6 +21,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from ovenbird.central.active_backup.currency import check_current
 from ovenbird.central.backups.directory import backup_file, record_and_prune, stored_backups, unused_time_s
 from ovenbird.central.databases.consistency import is_inconsistent
 from ovenbird.model.cluster import Database
@@ -132,6 +133,7 @@ class Backups:
         """
         made_s = int(time.time()) if to else unused_time_s(self._layout, int(time.time()))
         file = _replaceable(to) if to else backup_file(self._layout, self._cluster, self._host, made_s)
+        await check_current(self._layout)
         make_directory(file.parent)
         self._check_disk_space(file.parent)
         with tempfile.TemporaryDirectory(dir=file.parent, prefix=".making-") as directory:

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from ovenbird.central.active_backup.currency import check_current
 from ovenbird.central.backups.backups import Unpacked, unpack
 from ovenbird.central.raft.log import drop_replaced_entries
 from ovenbird.model.cluster import Cluster, Database
@@ -121,6 +122,7 @@ async def export(layout: Layout, directory: Path) -> dict[Database, Path]:
     files = {database: directory / name for database, name in EXPORTED.items()}
     if there := [str(file) for file in files.values() if file.exists()]:
         raise UserError(f"{', '.join(there)} already exists", subject=there[0], hint="choose another directory")
+    await check_current(layout)
     make_directory(directory)
     with tempfile.TemporaryDirectory(dir=directory, prefix=".making-") as making:
         for database, file in files.items():

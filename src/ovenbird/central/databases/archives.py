@@ -1,6 +1,6 @@
 """Archives a member's file, with a record that has it examined for lost changes (`operations.databases.losses`).
 
-Nothing prunes these archives or the records of losses.
+Nothing prunes an archive that has lost changes, or its record.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.records.losses import LostChanges
 from ovenbird.model.untrusted_json import read_object
+from ovenbird.plan.databases.terms import StoredTerm
 from ovenbird.process.atomic_file import PRIVATE, dated_path, write_atomically
 
 
@@ -42,6 +43,10 @@ class ArchiveRecord:
     database: Database
     archive: str
     position: Position
+    terms: tuple[StoredTerm, ...] = ()
+    """With active-backup databases: the terms of the archived copy, as far as they are known."""
+    is_disposable: bool = False
+    """Whether the archive is deleted if it has no lost changes."""
     lost: LostChanges | None = None
     """None until it is examined."""
     is_reported: bool = False
@@ -75,6 +80,21 @@ def archive_name(file: Path, why: str) -> Path:
     return dated_path(file.with_name(f"{file.name}.{why}"))
 
 
-def request_examination(layout: Layout, database: Database, archive: Path, position: Position) -> None:
+def request_examination(
+    layout: Layout,
+    database: Database,
+    archive: Path,
+    position: Position,
+    *,
+    terms: tuple[StoredTerm, ...] = (),
+    is_disposable: bool = False,
+) -> None:
     """Have an archive examined. Call this before it gets its name, so that a crash cannot hide a loss."""
-    ArchiveRecord(id=secrets.token_hex(4), database=database, archive=str(archive), position=position).write(layout)
+    ArchiveRecord(
+        id=secrets.token_hex(4),
+        database=database,
+        archive=str(archive),
+        position=position,
+        terms=terms,
+        is_disposable=is_disposable,
+    ).write(layout)

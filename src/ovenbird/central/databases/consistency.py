@@ -8,17 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.peer_reports import INCONSISTENT, Reports, may_rejoin
+from ovenbird.plan.raft.running import Consistency
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.daemons import daemon
@@ -26,14 +25,8 @@ from ovenbird.process.daemons.daemon import DaemonSpec
 
 DATABASE_INCONSISTENT = "database.inconsistent"
 CHECK_INTERVAL_S = 2.0
-TRANSFER_INTERVAL_S = 10.0
-"""Minimum time between leadership transfers. If all members are inconsistent, leadership only circulates."""
 
 _log = logging.getLogger(__name__)
-
-
-class Inconsistent(Exception):
-    """The member is missing a change that a majority of the other members has."""
 
 
 def is_inconsistent(layout: Layout, database: Database, sid: str) -> bool:
@@ -53,34 +46,25 @@ class ConsistencyWatch:
     layout: Layout
     server: DaemonSpec
     status: Callable[[], Awaitable[RaftStatus]]
-    transfer_leadership: Callable[[], Awaitable[bool]]
     peer_reports: Callable[[], Awaitable[Reports]]
 
-    async def run(self) -> None:
-        """Check periodically until cancelled. Raises `Inconsistent`."""
+    async def run(self, report: Callable[[Consistency], Awaitable[None]]) -> None:
+        """Observe periodically until cancelled. A member stays inconsistent unless its log is rewound."""
+        is_found, mark = False, self.layout.inconsistent_member(self.database)
         while True:
-            if await self._detect():
+            is_found = is_found and mark.exists()
+            if not is_found and (is_found := await self._detect()):
                 _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
-                await self._await_repair()
-            await asyncio.sleep(CHECK_INTERVAL_S)
-
-    async def _await_repair(self) -> None:
-        """Raise `Inconsistent` once the member can be replaced, or return if its log was rewound instead."""
-        needed_s = next_transfer_s = time.monotonic()
-        # The other members may have skipped the same change, so wait until their earlier reports have expired.
-        while time.monotonic() - needed_s <= HEARTBEAT_STALE_S + 2 * CHECK_INTERVAL_S:
-            can_rejoin = False
-            if not repair_pause.is_active:
+            seen = Consistency(is_inconsistent=is_found, is_paused=repair_pause.is_active)
+            if is_found:
                 with suppress(OvsdbError, OSError):
-                    if time.monotonic() >= next_transfer_s and await self.transfer_leadership():
-                        next_transfer_s = time.monotonic() + TRANSFER_INTERVAL_S
-                    can_rejoin = may_rejoin(self.host, await self.status(), await self.peer_reports())
-            if not can_rejoin:
-                needed_s = time.monotonic()
+                    status = await self.status()
+                    seen = replace(seen, is_leader=status.is_leader and len(status.members) > 1)
+                    seen = replace(
+                        seen, has_consistent_majority=may_rejoin(self.host, status, await self.peer_reports())
+                    )
+            await report(seen)
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if not self.layout.inconsistent_member(self.database).exists():
-                return
-        raise Inconsistent
 
     async def _detect(self) -> bool:
         mark = self.layout.inconsistent_member(self.database)

@@ -7,6 +7,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 EDGE_BYTES = 4096
@@ -14,6 +15,7 @@ _CHUNK_BYTES = 2**20
 _READ_AHEAD_BYTES = 2**16
 _HEADER = re.compile(rb"OVSDB (?:CLUSTER|JSON) (\d{1,12}) ([0-9a-f]{40})\n")
 _HEADER_BYTES = 68
+_CLUSTERED = b"OVSDB CLUSTER"
 
 
 class Frame(NamedTuple):
@@ -70,3 +72,9 @@ class FrameReader:
 def parse_record(record: bytes) -> dict[str, Any]:
     """Parse a record. The server does not check that a transaction's comment is UTF-8."""
     return dict(json.loads(record.decode(errors="replace")))
+
+
+def is_clustered(file: Path) -> bool:
+    """Whether a file is that of a Raft member. Raises `OSError`."""
+    with file.open("rb") as opened:
+        return opened.read(len(_CLUSTERED)) == _CLUSTERED

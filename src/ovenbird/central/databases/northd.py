@@ -31,6 +31,10 @@ async def older_schema(layout: Layout, database: Database) -> str:
     return there if is_older(there, packaged_version(database)) else ""
 
 
+OVN_DATABASES = (Database.NB, Database.SB)
+"""The databases that ovn-northd and ovn-controller use."""
+
+
 def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
     """Return the daemon. It is given all members of both databases, or it would hang after a leader change."""
     nb, sb = (

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+import logging
+from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.central.databases.listening import REMOTES, listeners, listening_file
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import UnixctlError
+from ovenbird.ovsdb import OvsdbError, UnixctlError
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons import resources as allocator
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.system.keys import tls_options
 
+DATABASE_CREATED = "database.created"
+DATABASE_READY = "database.ready"
+DATABASE_FILE_MISSING = "database.file_missing"
+DATABASE_FILE_DAMAGED = "database.file_damaged"
+PERMISSION_USED = "bootstrap_permission.used"
 COPY_S = 300.0
+
+_log = logging.getLogger(__name__)
 
 
 def server_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
@@ -45,6 +54,13 @@ def server_spec(cluster: Cluster, host: Host, database: Database, layout: Layout
 async def compact(server: DaemonSpec, database: Database) -> None:
     """Have a server compact its log. Raises `OvsdbError` or `OSError`."""
     await daemon.appctl_patiently(server, "ovsdb-server/compact", database.value, idle_s=COPY_S)
+
+
+async def rewrite_missing_file(server: DaemonSpec, database: Database, file: Path) -> None:
+    """Have a server compact its log, which writes a complete new file."""
+    _log.warning(DATABASE_FILE_MISSING, extra={"database": database.value, "file": str(file)})
+    with suppress(OvsdbError, OSError):
+        await compact(server, database)
 
 
 async def ensure_compacted(server: DaemonSpec, database: Database) -> None:

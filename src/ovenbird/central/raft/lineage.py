@@ -1,8 +1,8 @@
 """Keeps a member from voting and serving if it has forgotten entries, or has entries that its cluster lacks.
 
-The host follows its member's file, and records and reports the lineage (`plan.raft.lineage`). A member is *outdated* if
-its file ends before that record, or before a report that another host has kept. It has *diverged* if its lineage
-contradicts the leader's. The host then rejoins as a new member, unless its log can be rewound (ADR 0040).
+The host follows its member's file, and records and reports the lineage (`plan.databases.lineage`). A member is
+*outdated* if its file ends before that record, or before a report that another host has kept. It has *diverged* if its
+lineage contradicts the leader's. The host then rejoins as a new member, unless its log can be rewound (ADR 0040).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from ovenbird.model.lenient_json import to_json
 from ovenbird.model.reports.facts import DIVERGED, OUTDATED, MemberReport
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.lineage import (
+from ovenbird.plan.databases.lineage import (
     MIN_VOTERS,
     Lineage,
     before,
@@ -44,8 +44,10 @@ from ovenbird.plan.raft.lineage import (
 )
 from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.plan.raft.quorum import majority
+from ovenbird.plan.raft.running import History
 from ovenbird.plan.repairs import policy
 from ovenbird.plan.status.observation import MemberState
+from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import move_into_place, write_atomically
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.repairs import repairs
@@ -57,18 +59,12 @@ DATABASE_DIVERGED = "database.diverged"
 DATABASE_OUTDATED = "database.outdated"
 DATABASE_REWOUND = "database.rewound"
 CHECK_INTERVAL_S = 1.0
-CONFIRMATIONS = 3
-"""Consecutive checks in which the other members must have quorum. They may be about to withdraw too."""
 EAGER_S = 10.0
 """If the leader's host has not reported a lineage within this time, it is asked only this often."""
 RECORD_INTERVAL_S = 5.0
 """Each record costs three disk flushes."""
 REPORT_INTERVAL_S = 30.0
 """Each report is a write to the Ovenbird database, and thus itself advances a lineage."""
-
-
-class Withdrawn(Exception):
-    """The member is outdated or has diverged, and its cluster has quorum without it."""
 
 
 class LineageWatch:
@@ -143,42 +139,45 @@ class LineageWatch:
                 hint="it rejoins once the other members have quorum; see `ovenbird docs revert-host`",
             )
 
-    async def run(self) -> None:
-        """Check periodically until cancelled. Raises `Withdrawn`."""
-        confirmations = 0
-        while confirmations < CONFIRMATIONS:
+    async def run(self, report: Callable[[History], Awaitable[None]]) -> None:
+        """Observe periodically until cancelled."""
+        while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             with suppress(OSError):
                 async with self._lock:
                     await self._record(await self._follow_file())
             with suppress(OvsdbError, OSError):
                 await self._check_while_serving()
-            confirmations = confirmations + 1 if await self._withdraw() else 0
-        raise Withdrawn
+            await report(seen := await self._observe())
+            if seen.must_not_vote and not seen.is_stopped:  # it may have been stopped just now
+                await report(await self._observe())
 
-    async def _withdraw(self) -> bool:
-        """Stop a member that must not run, and return whether the cluster works without it."""
+    async def _observe(self) -> History:
         if (log := self._log) is None or not self._position.fault:
-            return False
-        if not await repairs.make(policy.MUST_NOT_VOTE, self._server):
-            return False
+            return History(must_not_vote=False)
+        if self._server.pids() or repair_pause.is_active:
+            return History(must_not_vote=True, is_stopped=not self._server.pids(), is_paused=repair_pause.is_active)
         async with self._lock:
             if self._position.fault == DIVERGED and self._file.exists() and log.is_current():
                 await asyncio.to_thread(log.advance)
                 if log.replaced_at == self._position.diverged_at:
-                    await self._rewind(log)
-                    return False
+                    return History(must_not_vote=True, is_stopped=True, can_rewind=True)
         centrals = self.cluster.centrals
         others = (probe_member(self.cluster, self._database, one) for one in centrals if one.name != self._host.name)
         states = [one.state for one in await asyncio.gather(*others) if one.cid == log.cid]
-        return MemberState.LEADER in states and 1 + states.count(MemberState.FOLLOWER) >= majority(len(centrals))
+        has_quorum = MemberState.LEADER in states and 1 + states.count(MemberState.FOLLOWER) >= majority(len(centrals))
+        return History(must_not_vote=True, is_stopped=True, others_have_quorum=has_quorum)
 
-    async def _rewind(self, log: RaftLog) -> None:
+    async def rewind(self) -> None:
         """Have a member whose committed entries were replaced start again as if they had never been committed.
 
-        Its log already is the leader's, and it forgets no vote. This needs no quorum, which matters because a leader
-        with the lost entries can replace those of all other members.
+        Its log already is the leader's, and it forgets no vote.
         """
+        async with self._lock:
+            if self._log is not None:
+                await self._rewind(self._log)
+
+    async def _rewind(self, log: RaftLog) -> None:
         archive, position = archive_name(self._file, "rewound"), self._position
         copy = self._file.with_suffix(".copy")
         await asyncio.to_thread(log.copy_to, copy, uncommit_from=log.replaced_at)

@@ -20,11 +20,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ovenbird.central.databases.frames import EDGE_BYTES, FrameReader, parse_record
-from ovenbird.plan.raft.lineage import Lineage, Span
+from ovenbird.plan.databases.lineage import EID_DIGITS, Lineage, Span
 from ovenbird.process.atomic_file import move_into_place
 from ovenbird.process.command import run
 
-EID_DIGITS = 8
 _COMMANDS = {"name": "db-name", "local_address": "db-local-address", "cluster_id": "db-cid", "server_id": "db-sid"}
 _SCALAR = re.compile(rb'"(server_id|cluster_id|prev_index|prev_term|term|index|eid)":\s*(\d+|"[0-9a-f-]{36}")')
 

@@ -8,26 +8,33 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from ovenbird.central.databases.archives import archive_name
-from ovenbird.central.databases.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
+from ovenbird.central.databases.consistency import ConsistencyWatch, is_inconsistent
 from ovenbird.central.databases.disks import is_nearly_full, is_writable, no_room
 from ovenbird.central.databases.listening import Listening, listeners
-from ovenbird.central.databases.server import ensure_compacted, server_spec
-from ovenbird.central.raft.bootstrap import other_leader, probe_peer, read_file
-from ovenbird.central.raft.file_watch import Damaged, FileWatch
-from ovenbird.central.raft.lineage import LineageWatch, Withdrawn
-from ovenbird.central.raft.log import header_value
+from ovenbird.central.databases.server import (
+    DATABASE_CREATED,
+    DATABASE_FILE_DAMAGED,
+    DATABASE_READY,
+    ensure_compacted,
+    rewrite_missing_file,
+    server_spec,
+)
+from ovenbird.central.raft.bootstrap import probe_peer, read_file
+from ovenbird.central.raft.file_watch import FileWatch
+from ovenbird.central.raft.lineage import LineageWatch
 from ovenbird.central.raft.peer_reports import may_have_member, read_peer_reports
-from ovenbird.central.raft.recovery import NewCluster, Recovery, RecoveryRequested
+from ovenbird.central.raft.recovery import NewCluster, Recovery
 from ovenbird.central.raft.removal import Removal
+from ovenbird.central.raft.watchers import DISK_POLL_S, MemberWatch, Report
 from ovenbird.model.cluster import Access, Cluster, Database, Host
-from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
+from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MemberReport, Withheld
 from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
@@ -46,8 +53,9 @@ from ovenbird.plan.raft.bootstrap import (
     decide,
 )
 from ovenbird.plan.raft.election_timer import Contact, next_contact
-from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
-from ovenbird.plan.raft.quorum import fellow_members
+from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, member_report
+from ovenbird.plan.raft.running import Action, Disk, File, Memory, decide_member
+from ovenbird.plan.raft.running import Observation as Seen
 from ovenbird.plan.repairs import policy
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.atomic_file import rename, write_atomically
@@ -57,17 +65,14 @@ from ovenbird.process.daemons.database_files import make_cluster_file, make_file
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
-from ovenbird.process.procfs import main_ticks
 from ovenbird.process.system.reserve import Reserve
+from ovenbird.process.task_health import causes_of
 from ovenbird.process.task_supervisor import run_apart, tolerating
 from ovenbird.process.tasks import run_together
-from ovenbird.process.waiting import wait_event
 
-DATABASE_CREATED = "database.created"
 DATABASE_JOINING = "database.joining"
 DATABASE_WAITING = "database.waiting"
 DATABASE_MOVING = "database.moving"
-DATABASE_READY = "database.ready"
 DATABASE_JOIN_RETRIED = "database.join_retried"
 DATABASE_FAILED = "database.failed"
 DATABASE_ARCHIVED = "database.archived"
@@ -78,34 +83,21 @@ DATABASE_ELECTION_FORCED = "database.election_forced"
 POLL_S = 0.1
 PEER_POLL_S = 0.15
 MAX_PEER_POLL_S = 1.0
-JOIN_POLL_S = 1.0
-IDLE_TICKS = 10
-"""A server that only answers its agent uses less CPU time between two polls."""
 FORMER_MEMBER_TIMEOUT_S = 30.0
 """If a host's former member is not removed within this time, the host joins anyway."""
-REMOVED_POLL_S = 5.0
-REMOVED_CONFIRMATIONS = 3
-"""Consecutive checks in which the leader must not list this member before its file is archived."""
-LEAVING_CONFIRM_S = 0.5
-"""The interval of those checks for a member that expects its removal."""
-AFTER_START_S = 60.0
-"""For this long after its start, a member checks whether its cluster was replaced; later only without quorum."""
-LEAVE_POLL_S = 0.3
-MAX_TRANSFERS = 2
-"""Leadership transfers that a leaving member tries. If it is elected again, its server is killed and restarted."""
-DISK_POLL_S = 0.2
-FAILURE_POLL_S = 1.0
-"""Polling the server is the most expensive check, and with reserved blocks a write fails only if the disk does."""
+
+_Watchers = Mapping[str, Callable[[Report], Awaitable[None]]]
+_Tasks = Mapping[str, Callable[[], Awaitable[None]]]
 
 _log = logging.getLogger(__name__)
 
 
-class _Rejoin(Exception):
-    """The host must rejoin as a new member: its file is lost, or the cluster has removed it."""
+class _Ended(Exception):
+    """Ends the watchers, because an action replaces the member's file."""
 
-
-class _SoleMember(Exception):
-    """The member must change its address but is the only member, so no other would keep the data while it rejoins."""
+    def __init__(self, action: Action) -> None:
+        super().__init__(action.value)
+        self.action = action
 
 
 class Member:
@@ -142,37 +134,49 @@ class Member:
         self._removal = Removal(
             database, self.spec, self._hosts, self.status, self._peer_reports, declared=cluster.declared
         )
-        self._file_watch = FileWatch(host, database, self._file, self._kept, self._peer_reports)
+        self._file_watch = FileWatch(host, self._file, self._kept, self._peer_reports)
         self._consistency = ConsistencyWatch(
             host=host.name,
             database=database,
             layout=layout,
             server=self.spec,
             status=self.status,
-            transfer_leadership=self.transfer_leadership,
             peer_reports=self._peer_reports,
         )
+        self._watch = MemberWatch(
+            cluster=lambda: self._cluster,
+            host=host,
+            database=database,
+            file=self._file,
+            server=self._kept,
+            ready=self.ready,
+            recovery=self._recovery,
+            status=self.status,
+            is_inconsistent=self._is_inconsistent,
+            peer_reports=self._peer_reports,
+        )
+        self._memory = Memory()
 
     async def run(self) -> None:
         """Obtain the file and supervise the server until cancelled. Raises `Refused` if an operator must decide."""
+        watchers: _Watchers = {
+            "join": self._watch.watch_join,
+            "disk": self._watch.watch_disk,
+            "file": self._file_watch.run,
+            "consistency": self._consistency.run,
+            "lineage": self._lineage.run,
+            "membership": self._watch.watch_membership,
+            "recovery": self._watch.watch_recovery_request,
+        }
+        tasks: _Tasks = {
+            "removals": self._removal.run,
+            "predecessors": partial(self._recovery.inherit_replaced, self.status, self._peer_reports),
+            "reserve": self._keep_reserve,
+            "ready": self._await_ready,
+        }
         while True:
             await self._obtain_file()
-            try:
-                await self._serve(
-                    join=self._watch_join,
-                    disk=self._watch_failure,
-                    file=self._file_watch.run,
-                    consistency=self._consistency.run,
-                    lineage=self._lineage.run,
-                    membership=self._watch_removed,
-                    removals=self._removal.run,
-                    recovery=self._recovery.watch_request,
-                    predecessors=partial(self._recovery.inherit_replaced, self.status, self._peer_reports),
-                )
-            except* (_Rejoin, Damaged, Inconsistent, Withdrawn):
-                await self._archive()
-            except* RecoveryRequested:
-                await self._recover()
+            await (self._recover() if await self._serve(watchers, tasks) is Action.RECOVER else self._archive())
 
     async def leave(self) -> None:
         """Serve until the cluster has removed this member, then stop its server and archive its file.
@@ -181,29 +185,59 @@ class Member:
         connections that it opens itself until the others remove it. Clients do not connect to it, so it avoids being
         the leader. A sole member is turned into a new cluster with the same content.
         """
-        is_alone = False
-        while self._file.exists() and not is_alone:
-            try:
-                await self._serve(
-                    is_leaving=True,
-                    leaving=self._watch_leaving,
-                    successor=self._check_cluster_replaced,
-                    membership=partial(self._watch_removed, is_leaving=True),
-                    lineage=self._lineage.run,
-                )
-            except* (_Rejoin, Withdrawn):
-                await self._archive()
-            except* _SoleMember:
+        watchers: _Watchers = {
+            "leaving": self._watch.watch_leaving,
+            "membership": partial(self._watch.watch_membership, is_leaving=True),
+            "lineage": self._lineage.run,
+        }
+        while self._file.exists():
+            if await self._serve(watchers, {}) is Action.RECREATE:
                 await self._recreate_cluster((await self.status()).cid, despite_quorum=True)
-                is_alone = True
+                break
+            await self._archive()
         await self._kept.retire()  # a server that has seen its own removal cannot start again
 
-    async def _serve(self, *, is_leaving: bool = False, **watchers: Callable[[], Awaitable[None]]) -> None:
-        """Supervise the server until a watcher finds that its file must be replaced. Other failures do not end it."""
-        named = {f"{self.database.short}-{name}": run for name, run in watchers.items()}
-        findings = (_Rejoin, _SoleMember, Damaged, Inconsistent, Withdrawn, RecoveryRequested)
-        loops = (self._kept.run, partial(run_apart, named, until=findings))
-        await run_together(*loops, *(() if is_leaving else (self._await_ready,)))
+    async def _serve(self, watchers: _Watchers, tasks: _Tasks) -> Action:
+        """Supervise the server until an action replaces its file, and return that. Other failures do not end it."""
+        self._memory = Memory()
+        tasks = {**tasks, **{name: partial(watch, self._decide) for name, watch in watchers.items()}}
+        named = {f"{self.database.short}-{name}": run for name, run in tasks.items()}
+        try:
+            await run_together(self._kept.run, partial(run_apart, named, until=(_Ended,)))
+        except* _Ended as ended:
+            action = next(cause.action for cause in causes_of(ended) if isinstance(cause, _Ended))
+        return action
+
+    async def _decide(self, seen: Seen) -> None:
+        actions, self._memory = decide_member(seen, self._memory, time.monotonic())
+        for action in actions:
+            if action.is_final:
+                if isinstance(seen, File):
+                    _log.error(
+                        DATABASE_FILE_DAMAGED, extra={"database": self.database.value, "error": self._kept.failure}
+                    )
+                raise _Ended(action)
+            with suppress(OvsdbError, OSError):  # the next observation calls for it again
+                await self._take(action, seen)
+
+    async def _take(self, action: Action, seen: Seen) -> None:
+        about = {"database": self.database.value}
+        match action:
+            case Action.HOLD:
+                await repairs.make(policy.MUST_NOT_VOTE, self.spec)
+            case Action.REWIND:
+                await self._lineage.rewind()
+            case Action.REWRITE_FILE:
+                await rewrite_missing_file(self.spec, self.database, self._file)
+            case Action.STOP_WRITING if isinstance(seen, Disk):
+                await self._stop_writing(seen.trouble)
+            case Action.RETRY_JOIN if await repairs.make(policy.JOIN_STUCK, self.spec, self._memory.join_stuck_s):
+                self._memory = replace(self._memory, join_stuck_s=0.0)
+                _log.warning(DATABASE_JOIN_RETRIED, extra=about)
+            case Action.FORCE_ELECTION if await repairs.make(policy.LEAVING_LEADER, self.spec):
+                _log.warning(DATABASE_ELECTION_FORCED, extra=about)
+            case Action.TRANSFER_LEADERSHIP | Action.FORCE_ELECTION:
+                await self.transfer_leadership()
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other central hosts."""
@@ -267,7 +301,7 @@ class Member:
                     and await self._former_may_be_listed(answers),
                     may_move=self._cluster.declared,
                     others=frozenset(self._hosts) - {here},
-                    is_removed=file is not None and file.raft_remote != here and await self._is_removed(),
+                    is_removed=file is not None and file.raft_remote != here and await self._watch.is_removed(),
                 )
             )
             match decision:
@@ -328,14 +362,14 @@ class Member:
         not vote.
         """
         if not self._file.exists():
-            raise _Rejoin
+            raise _Ended(Action.REJOIN)
         if not await asyncio.to_thread(is_writable, self._file.parent):
             full = no_room(self._file.parent)
             raise Unavailable(full.why, code="no_room", subject=self.database.value, hint=full.hint)
         await self._lineage.check_before_start()
-        with tolerating(f"{self.database.short}-start", but=(_Rejoin,)):
-            if await self._lineage.is_half_joined() and await self._is_removed():
-                raise _Rejoin
+        with tolerating(f"{self.database.short}-start", but=(_Ended,)):
+            if await self._lineage.is_half_joined() and await self._watch.is_removed():
+                raise _Ended(Action.REJOIN)
             await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
@@ -360,66 +394,12 @@ class Member:
                     return
             await asyncio.sleep(POLL_S)
 
-    async def _watch_join(self) -> None:
-        """Restart a server whose join is stuck, as it can be in OVS 3.1.0 (fixed by af5a99737 in 3.1.5).
-
-        A large snapshot first keeps the leader from responding, and then this server working.
-        """
-        stuck_s, ticks = 0.0, 0
-        while not await wait_event(self.ready, JOIN_POLL_S):
-            before, ticks = ticks, sum(map(main_ticks, self.spec.pids()))
-            with suppress(OvsdbError, OSError):
-                status = await self.status()
-                if status.status != "joining cluster" or ticks - before > IDLE_TICKS:
-                    stuck_s = 0.0
-                elif await other_leader(self._cluster, self._host, self.database, status.cid):
-                    stuck_s += JOIN_POLL_S
-                    if await repairs.make(policy.JOIN_STUCK, self.spec, stuck_s):
-                        stuck_s = 0.0
-                        _log.warning(DATABASE_JOIN_RETRIED, extra={"database": self.database.value, "sid": status.sid})
-
-    async def _watch_removed(self, *, is_leaving: bool = False) -> None:
-        """Raise `_Rejoin` once the cluster was replaced, or its leader has not listed this member for some time."""
-        times, began_s = 0, time.monotonic()
-        while times < REMOVED_CONFIRMATIONS:
-            await asyncio.sleep(LEAVING_CONFIRM_S if times and is_leaving else REMOVED_POLL_S)
-            if await self._is_cluster_replaced(is_new=time.monotonic() < began_s + AFTER_START_S):
-                break
-            is_out = await self._is_out_of_cluster(is_leaving=is_leaving)
-            times = times + 1 if is_out and await self._is_removed() else 0
-        raise _Rejoin
-
-    async def _check_cluster_replaced(self) -> None:
-        """Raise `_Rejoin` if the cluster was replaced. Checks at once, before the others block this host's address."""
-        await self._kept.up.wait()
-        if await self._is_cluster_replaced(is_new=True):
-            raise _Rejoin
-
-    async def _watch_leaving(self) -> None:
-        """Raise `_Rejoin` once the cluster has removed this member. Until then, transfer leadership away.
-
-        OVS 3.1.0 transfers leadership to the first other member in its table, also on a clean shutdown. Two leaving
-        members can therefore pass it back and forth forever, and only an election gives it to a third member.
-        """
-        passed = 0
+    async def _keep_reserve(self) -> None:
+        await self.ready.wait()
         while True:
-            await self._kept.up.wait()
-            with suppress(OvsdbError, OSError):
-                if await self._has_left():
-                    raise _Rejoin
-                status = await self.status()
-                if len(status.members) == 1:
-                    if self._cluster.centrals == (self._host,):
-                        raise _SoleMember
-                elif (
-                    status.is_leader
-                    and passed >= MAX_TRANSFERS
-                    and await repairs.make(policy.LEAVING_LEADER, self.spec)
-                ):
-                    _log.warning(DATABASE_ELECTION_FORCED, extra={"database": self.database.value})
-                elif status.is_leader:
-                    passed += await self.transfer_leadership()
-            await asyncio.sleep(LEAVE_POLL_S)
+            await asyncio.sleep(DISK_POLL_S)
+            if not is_nearly_full(self._file.parent):
+                await self._reserve.refill()
 
     async def transfer_leadership(self) -> bool:
         """Transfer leadership if this member is the leader and not the only member. Return whether it tried.
@@ -430,39 +410,6 @@ class Member:
         if leads := status.is_leader and len(status.members) > 1:
             await daemon.appctl(self.spec, "cluster/failure-test", "transfer-leadership")
         return leads
-
-    async def _is_cluster_replaced(self, *, is_new: bool) -> bool:
-        """Whether a recovery has replaced this member's cluster. A healthy member checks only after it starts."""
-        with suppress(OvsdbError, OSError):
-            status = await self.status()
-            if status.cid and (is_new or not status.is_serving or self._is_inconsistent(status)):
-                return await self._recovery.is_replaced(status.cid, besides=fellow_members(status))
-        return False
-
-    async def _is_out_of_cluster(self, *, is_leaving: bool) -> bool:
-        """Whether this member is disconnected, has left, or cannot start.
-
-        One that is still joining counts only if it is to leave, because the cluster then blocks its address.
-        """
-        with suppress(OvsdbError, OSError):
-            status = await self.status()
-            return not status.is_serving and (is_leaving or status.status != "joining cluster")
-        with suppress(OvsdbError, OSError):
-            return await self._has_left()
-        return not self._kept.up.is_set()
-
-    async def _has_left(self) -> bool:
-        """Whether the server has seen its removal, and runs on without the database. Raises `OvsdbError`, `OSError`."""
-        return self.database.value not in (await daemon.appctl(self.spec, "ovsdb-server/list-dbs")).split()
-
-    async def _is_removed(self) -> bool:
-        """Whether the leader no longer lists this member. False if the file cannot be read."""
-        try:
-            cid = await header_value(self._file, "cluster_id")
-            sid = await header_value(self._file, "server_id")
-        except OvenbirdError:
-            return False
-        return is_listed(await self._peer_reports(), cid, sid=sid) is False
 
     async def _archive(self) -> None:
         """Archive the file of a removed member, and have it examined for changes that the cluster lacks."""
@@ -506,7 +453,7 @@ class Member:
             rename(new.file, self._file)
         _log.warning(DATABASE_RECOVERED, extra={"database": self.database.value, "was": cid})
 
-    async def _watch_failure(self) -> None:
+    async def _stop_writing(self, why: str) -> None:
         """Kill a member that cannot write its log, or soon will not. It restarts once its disk is writable.
 
         OVS 3.1.0 never recovers from a failed write. A leader stays "failed" and still considers itself the leader. A
@@ -514,22 +461,9 @@ class Member:
         be opened ("advances commit index to N but last log index is N-1"). So the server must stop before the disk is
         full. Until then it writes into the reserved blocks.
         """
-        await self.ready.wait()
-        asked_s = 0.0
-        while True:
-            await asyncio.sleep(DISK_POLL_S)
-            why = "the disk is nearly full" if is_nearly_full(self._file.parent) else ""
-            if not why:
-                await self._reserve.refill()
-            if not why and time.monotonic() - asked_s >= FAILURE_POLL_S:
-                asked_s = time.monotonic()
-                with suppress(OvsdbError, OSError):
-                    why = "a write failed" if (await self.status()).status == "failed" else ""
-            if why and self._kept.up.is_set():
-                extra = {"database": self.database.value, "file": str(self._file), "why": why}
-                _log.error(DATABASE_FAILED, extra=extra)
-                withheld[self.spec.name] = no_room(self._file.parent)
-                await repairs.make(policy.CANNOT_WRITE, self.spec)
+        _log.error(DATABASE_FAILED, extra={"database": self.database.value, "file": str(self._file), "why": why})
+        withheld[self.spec.name] = no_room(self._file.parent)
+        await repairs.make(policy.CANNOT_WRITE, self.spec)
 
 
 def _summarize(peers: tuple[Peer, ...]) -> list[tuple[str, PeerResponse, str]]:

@@ -47,10 +47,6 @@ CHECK_INTERVAL_S = 1.0
 INHERIT_INTERVAL_S = 5.0
 
 
-class RecoveryRequested(Exception):
-    """An operator has requested that this host's copy become a new cluster."""
-
-
 async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
     """Probe the members of all databases."""
 
@@ -180,12 +176,6 @@ class Recovery:
     def replaced(self) -> tuple[str, ...]:
         """IDs of the clusters that a recovery, on this or another host, has replaced with this member's cluster."""
         return tuple(self._replaced.read_text(encoding="ascii").split()) if self._replaced.exists() else ()
-
-    async def watch_request(self) -> None:
-        """Raise `RecoveryRequested` once a request file exists."""
-        while not self.request_file.exists():
-            await asyncio.sleep(CHECK_INTERVAL_S)
-        raise RecoveryRequested
 
     def is_requested_despite_quorum(self, sid: str) -> bool:
         """Whether the request applies even though this member has quorum, because too few members are consistent."""

@@ -7,16 +7,18 @@ import logging
 from contextlib import suppress
 
 from ovenbird.central.databases.disks import Disks
+from ovenbird.central.databases.firewall import PortFilter
 from ovenbird.central.databases.listening import client_listeners
-from ovenbird.central.databases.northd import northd_spec, older_schema, set_northd_inactivity
+from ovenbird.central.databases.northd import OVN_DATABASES, northd_spec, older_schema, set_northd_inactivity
+from ovenbird.central.databases.server import PERMISSION_USED
 from ovenbird.central.raft.election_hold import ElectionHold
 from ovenbird.central.raft.election_timer import ElectionTimer
-from ovenbird.central.raft.firewall import PortFilter
 from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.clients import DatabaseClient
+from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import Client, OvsdbError
 from ovenbird.plan.raft.election_timer import client_inactivity_ms
@@ -26,15 +28,12 @@ from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.task_supervisor import run_apart
 from ovenbird.process.waiting import wait_event
 
-PERMISSION_USED = "bootstrap_permission.used"
 NORTHD_RESET = "northd.cluster_state_reset"
 NORTHD_WAITS = "northd.waits_for_schema"
 IDLE_POLL_S = 5.0
 BUSY_POLL_S = 0.2
 TRANSFER_TIMEOUT_S = 5.0
 """Time limit for a leadership transfer. Without quorum it never completes."""
-OVN_DATABASES = (Database.NB, Database.SB)
-"""The databases that ovn-northd and ovn-controller use."""
 
 _log = logging.getLogger(__name__)
 
@@ -91,6 +90,10 @@ class CentralTier:
         """The error that gives non-central hosts too much write access here, or "" if there is none."""
         troubles = (self.port_filter.trouble, *(member.listening.trouble for member in self.members.values()))
         return next(filter(None, troubles), "")
+
+    def completed(self, facts: HostFacts) -> HostFacts:
+        """Return a host report unchanged: the members' entries have everything."""
+        return facts
 
     async def run_northd(self) -> None:
         """Wait for NB and SB, then supervise ovn-northd."""

@@ -15,7 +15,7 @@ from dataclasses import replace
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_OUTAGE, Events
 from ovenbird.controller.gateways.health import GatewayHealth
-from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.gateways.view import GatewayView, latest_changes
 from ovenbird.controller.store.fence import begin_in_store
 from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord, gateway_change_uuid
 from ovenbird.controller.store.store import Store
@@ -66,7 +66,7 @@ class GatewayEstimates:
         if all(claim.gap_ms is None for found in claims.values() for claim in found.values()):
             return
         macs, active_gateways = self._view.macs(), self._view.active_gateways()
-        for router, last in {each.router: each for each in sorted(recorded, key=lambda each: each.at_ms)}.items():
+        for router, last in latest_changes({(each.at_ms, each.router): each for each in recorded}).items():
             claim = claims.get(last.after, {}).get(macs.get(router, ""))
             if claim and claim.taken_ms and active_gateways.get(router) == last.after and is_resumed(claim, last.at_ms):
                 yield GatewayChangeRecord(

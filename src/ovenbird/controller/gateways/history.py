@@ -16,7 +16,7 @@ from typing import Protocol
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_CHANGED, Events
 from ovenbird.controller.gateways.estimates import GatewayEstimates
-from ovenbird.controller.gateways.view import GatewayView
+from ovenbird.controller.gateways.view import GatewayView, latest_changes
 from ovenbird.controller.store import event_log
 from ovenbird.controller.store.fence import Trace, begin_in_store, commit_traced
 from ovenbird.controller.store.records import EventRecord, GatewayChangeRecord, gateway_change_uuid
@@ -118,8 +118,8 @@ class GatewayHistory:
         if self._epoch != self._leadership.epoch:
             self._epoch = self._leadership.epoch
             self._unwritten.clear()
-            known = sorted(self._store.state.gateway_changes.values(), key=lambda change: change.at_ms)
-            self._last = {change.router: change.after for change in known}
+            known = latest_changes(self._store.state.gateway_changes)
+            self._last = {router: change.after for router, change in known.items()}
         at_ms = int(1000 * self._wall_clock())
         active_gateways = self._view.active_gateways()
         for router, active in active_gateways.items():

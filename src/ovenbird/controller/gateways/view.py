@@ -15,6 +15,7 @@ from ovenbird.controller.gateways.foreign_ports import ForeignPorts
 from ovenbird.controller.ovn.sb_watch import SbWatch
 from ovenbird.controller.store.records import GatewayChangeRecord, NodeRecord
 from ovenbird.controller.store.store import Store
+from ovenbird.model.clock import is_future
 from ovenbird.model.cluster import Role
 from ovenbird.model.objects.kinds import Network
 from ovenbird.model.replies import ActiveSince
@@ -308,12 +309,10 @@ def report_of(node: NodeRecord, now_s: float, heartbeat_age_s: float | None) -> 
 
 
 def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> dict[str, GatewayChangeRecord]:
-    """Return the latest change of each gateway port."""
-    latest: dict[str, GatewayChangeRecord] = {}
-    for change in changes.values():
-        if change.router not in latest or latest[change.router].at_ms < change.at_ms:
-            latest[change.router] = change
-    return latest
+    """Return the latest change of each gateway port. One from a clock that was ahead hides none that followed it."""
+    now_s = time.time()
+    ordered = sorted(changes.values(), key=lambda change: (not is_future(change.at_ms / 1000, now_s), change.at_ms))
+    return {change.router: change for change in ordered}
 
 
 def active_since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> ActiveSince:

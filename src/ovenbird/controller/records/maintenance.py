@@ -14,6 +14,7 @@ from typing import Any
 from ovenbird.controller.store.marks import put_mark
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.writer import Proposal
+from ovenbird.model.clock import is_pending
 from ovenbird.model.errors import Refused
 from ovenbird.model.records.marks import MAINTENANCE_MARK
 
@@ -54,7 +55,7 @@ def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: fl
             subject=request.host,
             hint=f"`systemctl reboot` on {request.host} also transfers leadership first",
         )
-    if current is not None and current.id != request.id and not current.is_over and current.until_s > now_s:
+    if current is not None and current.id != request.id and not current.is_over and is_pending(current.until_s, now_s):
         raise Refused(
             f"database maintenance is in progress on {current.host}",
             code="busy",

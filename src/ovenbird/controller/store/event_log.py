@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextvars import ContextVar
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 
 from ovenbird.controller.store.history import Previous
 from ovenbird.controller.store.records import EventRecord
@@ -88,7 +88,8 @@ def record_change(
         address=by.address,
         revision=summary.revision,
     )
-    append(txn, [event], there)
+    numbers = [each.number for each in there if each.number is not None]
+    append(txn, [replace(event, number=max(numbers) + 1) if numbers and event.kind == CHANGE else event], there)
 
 
 def system_event(kind: str, subject: str, text: str, host: str, at_ms: int) -> EventRecord:
@@ -100,10 +101,14 @@ def append(txn: Transaction, events: Sequence[EventRecord], there: Sequence[Even
     """Add events to a transaction, and delete the oldest existing events (`there`) beyond the retention limits."""
     for event in events:
         text = event.text if len(event.text) <= MAX_TEXT_LENGTH else f"{event.text[: MAX_TEXT_LENGTH - 3]}..."
-        txn.insert(TABLE, {**asdict(event), "text": text})
+        txn.insert(
+            TABLE, {name: value for name, value in asdict(replace(event, text=text)).items() if value is not None}
+        )
     for are, kept in (("==", MAX_CHANGE_EVENTS), ("!=", MAX_OTHER_EVENTS)):
         new, old = ([each for each in some if (each.kind == CHANGE) == (are == "==")] for some in (events, there))
         too_many = len(old) + len(new) - kept
         if new and old and too_many > 0:
-            newest_to_go_ms = sorted(each.at_ms for each in old)[min(too_many, len(old)) - 1]
-            txn.delete(TABLE, where=[("at_ms", "<=", newest_to_go_ms), ("kind", are, CHANGE)])
+            last = sorted(old, key=lambda each: (each.number or 0, each.at_ms))[min(too_many, len(old)) - 1]
+            numbered = [] if last.number is None else [("number", "<=", last.number)]
+            timed = [] if last.number else [("at_ms", "<=", last.at_ms)]
+            txn.delete(TABLE, where=[*numbered, *timed, ("kind", are, CHANGE)])

@@ -199,6 +199,8 @@ class EventRecord:
     """Source address of the request, or "" for a local request."""
     revision: int
     """The revision of the desired state that the change created, or 0."""
+    number: int | None = field(default=None, compare=False)
+    """Orders the requested changes, whatever the clocks were. 0 in earlier events; None if the schema lacks it."""
 
 
 def gateway_uuid(name: str) -> str:
@@ -315,7 +317,7 @@ def read_access(row: Mapping[str, Any]) -> AccessRecord:
 
 def read_event(row: Mapping[str, Any]) -> EventRecord:
     """Parse an Event row."""
-    return EventRecord(**{column: row[column] for column in EventRecord.__slots__})
+    return EventRecord(**{column: row[column] for column in EventRecord.__slots__ if column in row})
 
 
 def read_preferred_gateway(row: Mapping[str, Any]) -> PreferredGatewayRecord:

@@ -31,16 +31,18 @@ from ovenbird.controller.store.unpacking import unpack_first
 from ovenbird.controller.store.writer import WRITE_TIMEOUT_S, Proposal, Writer
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.controller.waiting import POLL_S, ChangeNotifier
-from ovenbird.model.cluster import Access, Cluster, Database
-from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
+from ovenbird.model.cluster import Access, Cluster, Database, Role
+from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable
 from ovenbird.model.manifests.documents import Document
-from ovenbird.model.objects.kinds import Key
+from ovenbird.model.objects.kinds import Host, Key
 from ovenbird.model.records.marks import ACCESS_MARK, UUID_MARK
 from ovenbird.model.records.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
 from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.capabilities import Capabilities
+from ovenbird.plan.databases.lineage import Lineage
+from ovenbird.plan.databases.terms import STANDBYS, TERMS, Copy, Safety, read_copy, safety
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.status.silence import Reception
@@ -49,11 +51,13 @@ from ovenbird.process.system.keys import tls_of
 _WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(
     (
         *("Cluster", "Object", "Batch", "Node", "Attachment", "Gateway", "Home", "Handover", "GatewayChange"),
-        *("Invitation", "Access", "Record", "Request", event_log.TABLE, *RBAC_TABLES),
+        *("Invitation", "Access", "Record", "Request", event_log.TABLE, TERMS, STANDBYS, *RBAC_TABLES),
     )
 )
 TABLES = {**_WHOLE_TABLES, history.TABLE: history.REPLICATED_COLUMNS}
 INIT_TIMEOUT_S = 5.0
+STANDBY_TIMEOUT_S = 45.0
+"""Longer than the active host needs to exclude a standby that has failed."""
 FAST_BACKOFF = Backoff(cap_ms=500)
 """There are few central hosts and every request waits for them, so they look for a new leader often."""
 BULK_OPERATIONS = 500
@@ -191,9 +195,47 @@ class Store:
         if summary.previous is not None and self.keeps_history:
             history.record(txn, summary.previous, self._replica.table(history.TABLE).values())
         overwrite_marks(txn, self.state, {self.events.node: mark})
+        if self.cluster.is_active_backup:
+            txn.commit_durably()
+            if self._replica.has(TERMS):
+                txn.mutate(TERMS, "changes", "+=", 1, where=[("is_current", "==", True)])
         by = event_log.current_requester.get()
         if by is not None and self._replica.has(event_log.TABLE):
             event_log.record_change(txn, summary, by, self.events.node, self.state.events)
+
+    @property
+    def copy(self) -> Copy | None:
+        """The terms and the position of the active database; None with Raft, whose commits are on a majority."""
+        if not self.cluster.is_active_backup:
+            return None
+        revision = max((row["revision"] for row in self._replica.table("Cluster").values()), default=0)
+        return read_copy(revision, self._replica.table(TERMS), self._replica.table(STANDBYS).values())
+
+    async def wait_for_standbys(self, written: Lineage) -> None:
+        """Wait until every host that could be promoted has the last change of a lineage. Raises Timeout."""
+
+        def judge() -> Safety:
+            copy = self.copy
+            if copy is None or not self._replica.synced:
+                return Safety.UNCONFIRMED if copy else Safety.SAFE
+            return safety(written, copy, self._declared_centrals())
+
+        with contextlib.suppress(TimeoutError):
+            await self.wait_for(lambda: judge() is not Safety.UNCONFIRMED, timeout_s=STANDBY_TIMEOUT_S)
+        if (found := judge()) is not Safety.SAFE:
+            why = "the databases have failed over" if found is Safety.LOST else "the standby has not confirmed it"
+            raise Timeout(
+                f"the change may or may not have been applied: {why}",
+                code="outcome_unknown",
+                hint="check `ovenbird status`, and apply it again; objects that were already applied stay unchanged",
+            )
+
+    def _declared_centrals(self) -> list[str]:
+        """Return the central hosts, without any that a change has just removed."""
+        if not self.cluster.declared:
+            return [host.name for host in self.cluster.centrals]
+        specs = ((name, host.spec) for name, host in self.inventory.of_kind("Host").items())
+        return [name for name, spec in specs if isinstance(spec, Host) and Role.CENTRAL.value in spec.roles]
 
     @property
     def paused(self) -> bool:

@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 from uuid import uuid4
@@ -38,6 +39,8 @@ from ovenbird.ovsdb import (
     TransactionError,
     WaitFailed,
 )
+from ovenbird.plan.databases.lineage import Lineage
+from ovenbird.plan.databases.terms import Copy
 
 T = TypeVar("T")
 
@@ -52,6 +55,9 @@ READ_BACK_S = 2.0
 """How long a writer waits for its own change to appear in the local state before it returns."""
 SECOND_RUN_S = 0.2
 """A server does not rerun a transaction before twice the shortest election timer, unless it loses leadership."""
+
+unacknowledged: ContextVar[list[Lineage] | None] = ContextVar("unacknowledged", default=None)
+"""With active-backup databases, the lineages that end with the current request's writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +93,10 @@ class WriteTarget(Protocol):
     @property
     def mark(self) -> str | None:
         """ID of this host's latest write according to the state, or None if the schema cannot store it."""
+
+    @property
+    def copy(self) -> Copy | None:
+        """The position of the active-backup database; None with Raft."""
 
     def sign(self, txn: Transaction, mark: str, summary: ChangeSummary) -> None:
         """Add a write ID and an event log entry to a transaction, as far as the schema supports them."""
@@ -127,7 +137,10 @@ class Writer:
         if is_large:
             load.begin()  # these objects are long-lived: a garbage collection would take 0.1 s and free nothing
         try:
-            return await attempt.run()
+            outcome = await attempt.run()
+            if (written := unacknowledged.get()) is not None and (copy := self._target.copy) is not None:
+                written.append(copy.lineage)
+            return outcome
         finally:
             load.end()
             self._turn.release()
@@ -239,8 +252,21 @@ class _Attempt(Generic[T]):
         except OvsdbError as error:
             raise Bug("a change does not match the database schema", evidence=str(error)) from error
         else:
-            return True
+            return not proposal.is_final or await self._is_in_lineage(proposal, mark)
         return await self._wait_for_update(before, session)
+
+    async def _is_in_lineage(self, proposal: Proposal[T], mark: str) -> bool:
+        """Wait until the lineage of an active-backup database has a committed write. A failover may come first."""
+        if self._target.copy is None or self._target.mark is None:
+            return True
+        try:
+            await self._target.wait_for(
+                lambda: self._target.mark == mark, timeout_s=READ_BACK_S + ROW_S * proposal.rows
+            )
+        except TimeoutError:
+            self._open[mark] = proposal
+            return False
+        return True
 
     async def _handle_rejection(self, proposal: Proposal[T], mark: str, error: TransactionError, took_s: float) -> bool:
         """Check whether a rejected transaction was committed anyway. Always returns False: it was not confirmed."""

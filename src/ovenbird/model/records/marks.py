@@ -101,7 +101,11 @@ KINDS = (
     MarkKind(RENEWAL_MARK, Readers.HOST, "The serial number of a certificate that should be renewed", "NAME"),
     MarkKind(REPLACED_MARK, Readers.CONTROLLERS, "The settings of a replaced host, for its successor", "NAME"),
     MarkKind(RESTORED_FROM_MARK, Readers.CONTROLLERS, "The UUID of the cluster whose backup was restored"),
-    MarkKind(SCRATCH_MARK, Readers.CONTROLLERS, "Nothing; written to test a database member, or to advance its log"),
+    MarkKind(
+        SCRATCH_MARK,
+        Readers.CONTROLLERS,
+        "Written to test a database member, to advance its log, or to mark a handover",
+    ),
     MarkKind(LOGGED_STATE_MARK, Readers.CONTROLLERS, "The state that the event log recorded last"),
     MarkKind(UPGRADE_MARK, Readers.CONTROLLERS, "The host that is out of service for an upgrade"),
     MarkKind(ADDRESSES_MARK, Readers.ADDRESSED, "Addresses that a gateway should probe for conflicts"),

@@ -141,7 +141,6 @@ def with_operation(marks: Mapping[str, str], operation: Operation) -> str:
     """Return the value of `OPERATIONS_MARK` with one operation added or updated. Records of newer versions are kept."""
     stored = {**read_object(marks.get(OPERATIONS_MARK, "")), operation.id: to_json(operation)}
     finished = [each for each in read_operations(marks) if not each.is_open and each.id != operation.id]
-    finished.sort(key=lambda each: each.ended_s)
     excess = len(finished) + (not operation.is_open) - MAX_FINISHED
     dropped = {each.id for each in finished[: max(0, excess)]}
     return json.dumps({key: value for key, value in stored.items() if key not in dropped}, separators=(",", ":"))

@@ -82,7 +82,7 @@ class MemberReport:
     is_consistent: bool | None = None
     """Whether the member could apply every entry of its log."""
     lineage: str | None = None
-    """The terms and indexes of its committed entries (`plan.raft.lineage`). Between elections, it is up to 30 s old."""
+    """The terms and indexes of its committed entries. Between elections, it is up to 30 s old."""
 
     @property
     def is_leader(self) -> bool:
@@ -330,10 +330,6 @@ class Withheld:
     hint: str = ""
     is_paused: bool = False
     """Whether only maintenance mode keeps the agent from starting it."""
-
-
-CLOCK_SKEW_S = 300
-"""A backup that is further in the future was made with a wrong clock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

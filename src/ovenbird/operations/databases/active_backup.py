@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
-from ovenbird.central.active_backup.promotion import PeerAttributes
+from ovenbird.central.active_backup.attributes import PeerAttributes
 from ovenbird.central.databases.probes import probe_members
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import NodeRecord
@@ -23,8 +23,10 @@ from ovenbird.model.reports.facts import MEMBER, MemberReport
 from ovenbird.model.reports.heartbeat import is_reporting
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.pacemaker.promotion import PromotionBlocker
+from ovenbird.plan.pacemaker.record import read_term
 from ovenbird.plan.pacemaker.resources import CLONE, promotion_ban
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState
+from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.command import run
 from ovenbird.process.waiting import async_attempts
 
@@ -113,7 +115,10 @@ async def check_not_active(service: ControllerService, name: str) -> None:
 
 
 async def switch_over(service: ControllerService, layout: Layout, name: str, *, dry_run: bool) -> Maintained:
-    """Have Pacemaker promote the replicas on another host, and return the steps with the new active host."""
+    """Have Pacemaker promote the replicas on another host, and return the steps with the new active host.
+
+    The OCF agent bars a standby that does not get the last changes in time, and this host then becomes active again.
+    """
     views = with_replicas(await probe_members(service.cluster), service.store.nodes(), layout, time.time())
     ready = {one.host for one in views[0].members if all(_is_replicating(view, one.host) for view in views)}
     response: Maintained = {"host": name, "restarts": False, "dry_run": dry_run, "steps": []}
@@ -139,6 +144,13 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
         async for _ in async_attempts(began_s + SWITCHOVER_TIMEOUT_S - time.monotonic(), POLL_S):
             if (there := await active_hosts(service)) and name not in there:
                 break
+            if not there and await _are_barred(ready, layout):
+                raise Refused(
+                    f"{', '.join(sorted(ready))} did not receive the last changes in time, so {name} stays active",
+                    code="no_copy",
+                    subject=name,
+                    hint="check the standby's load and the network between the hosts, and try again",
+                )
         else:
             hint = "run `crm_mon -1` for details"
             raise Timeout(f"no standby host was promoted to replace {name}", subject=name, hint=hint)
@@ -148,6 +160,11 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
         await run("crm_resource", "--resource", CLONE, "--promoted", "--node", name, "--clear")
     leader = ", ".join(sorted(there))
     return response | {"steps": [{**step, "leader": leader, "took_ms": took_ms} for step in steps]}
+
+
+async def _are_barred(hosts: Iterable[str], layout: Layout) -> bool:
+    number, bars = read_term(read_or_empty(layout.term_file)).number, await PeerAttributes().bars()
+    return all(bars.get(host, 0) >= number for host in hosts)
 
 
 async def _wait_for_scores(former: str, active: Iterable[str]) -> None:

@@ -19,6 +19,7 @@ from itertools import islice
 from pathlib import Path
 
 from ovenbird.central.databases.archives import ArchiveRecord, read_archive_record
+from ovenbird.central.databases.frames import is_clustered
 from ovenbird.central.raft.log import RaftLog, read_log
 from ovenbird.central.raft.peer_reports import CONNECT_TIMEOUT_S, read_peer_reports
 from ovenbird.central.raft.resync import advance_past, reload_clients
@@ -29,10 +30,11 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.records.losses import CHANGES_LOST, Loss, LostChanges
 from ovenbird.operations.databases.losses_search import Question
 from ovenbird.ovsdb import Client, OvsdbError, PermissionDenied, Transaction, WaitFailed
-from ovenbird.plan.raft.lineage import first_difference, merged, read_lineage
+from ovenbird.plan.databases.lineage import first_difference, merged, read_lineage
+from ovenbird.plan.databases.terms import TERMS, StoredTerm, fork, read_copy
 from ovenbird.plan.raft.peer_reports import Reports, recovered_at
-from ovenbird.process.command import run
-from ovenbird.process.system.keys import tls_of
+from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.system.keys import tls_of, tls_options
 
 EXAMINATION_DELAYED = "database.examination_delayed"
 CHECK_INTERVAL_S = 2.0
@@ -77,7 +79,7 @@ class Losses:
         """Leave a step that fails to the next check, and log each kind of failure once."""
         try:
             yield
-        except OvsdbError as error:
+        except (OvsdbError, CommandFailed) as error:
             if (failure := (record.id, type(error))) not in self._logged:
                 self._logged.add(failure)
                 _log.warning(EXAMINATION_DELAYED, extra={"archive": record.archive, "error": str(error)})
@@ -99,10 +101,14 @@ class Losses:
         if is_loss:
             replace(record, is_resynchronized=True).write(self._layout)
         else:
+            if record.is_disposable:
+                Path(record.archive).unlink(missing_ok=True)
             record.file(self._layout).unlink()
 
     async def _examine(self, record: ArchiveRecord) -> ArchiveRecord | None:
         """Return the record with what was lost, or None while the cluster's leader has not reported."""
+        if not is_clustered(Path(record.archive)):
+            return replace(record, lost=await self._unreplicated_changes(record))
         if record.position.diverged_at:  # first, because the hosts' reports may depend on it
             with self._retried(record):
                 await self._resynchronize(record, was_read=False)
@@ -129,6 +135,30 @@ class Losses:
             question = await self._with_history(question)
         elif record.database is Database.SB or not diverged_at:  # ovn-northd and the chassis write SB again
             return LostChanges()
+        return await self._search(question)
+
+    async def _unreplicated_changes(self, record: ArchiveRecord) -> LostChanges:
+        """Return what a copy of an active-backup database has and the active one lacks."""
+        question = Question(database=record.database, archive=record.archive)
+        parted = fork(record.terms, await self._terms())
+        if record.database is Database.OVENBIRD:
+            question = replace(question, shared_revision=parted.revision if parted and record.terms else None)
+            return await self._search(await self._with_history(question))
+        if record.database is Database.SB or parted is None:
+            return LostChanges()
+        async with self._connected(Database.NB) as client:
+            query = ("ovsdb-client", *tls_options(self._cluster()), "query", client.remote or "")
+        return await self._search(replace(question, shared_nb=parted.nb, query=query))
+
+    async def _terms(self) -> tuple[StoredTerm, ...]:
+        async with self._connected(Database.OVENBIRD) as client:
+            if TERMS not in client.schema.tables:
+                return ()
+            txn = Transaction()
+            txn.select(TERMS)
+            return read_copy(0, {row.uuid: row for row in (await client.transact(txn)).rows(0)}, ()).terms
+
+    async def _search(self, question: Question) -> LostChanges:
         argv, env = (sys.executable, "-P", "-m", Question.__module__), {"PYTHONPATH": os.pathsep.join(sys.path)}
         answer = await run(*argv, stdin=json.dumps(to_json(question)), env=env, timeout_s=EXAMINE_S)
         return from_json(LostChanges, json.loads(answer)) or LostChanges(is_partial=True)
@@ -161,6 +191,7 @@ class Losses:
         # The map works with every schema. The active controller moves the mark to its row.
         txn.mutate("Cluster", "marks", "insert", {loss.mark: loss.to_text()}, where=[])
         event_log.append(txn, [event_log.system_event(CHANGES_LOST, name, loss.text, name, int(1000 * now_s))], ())
+        txn.commit_durably()
         is_recorded = True
         async with self._connected(Database.OVENBIRD) as client:
             try:

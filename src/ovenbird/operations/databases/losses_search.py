@@ -7,14 +7,20 @@ its standard input and prints the `LostChanges`.
 from __future__ import annotations
 
 import json
+import os
+import shutil
+import subprocess
 import sys
+import tempfile
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from ovenbird.central.raft.log import Entry, RaftLog
+from ovenbird.central.active_backup.replica_file import condition, frames
+from ovenbird.central.databases.frames import Frame, FrameReader, is_clustered
+from ovenbird.central.raft.log import RaftLog
 from ovenbird.controller.store import event_log, history
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Database
@@ -22,7 +28,8 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.manifests.documents import render_documents
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.records.losses import LostChanges
-from ovenbird.plan.election.leadership import CONTROL_NAME
+from ovenbird.plan.databases.terms import HANDOVER_KEY, NbPosition
+from ovenbird.plan.election.leadership import BEAT, CONTROL_NAME, CONTROL_TABLE
 from ovenbird.plan.objects.rows import OWNER
 
 _EMPTY_ROWS: Mapping[str, Mapping[str, Any]] = {
@@ -38,6 +45,16 @@ _Rows = dict[str, dict[str, Any]]
 """By UUID."""
 
 
+class _Entry(NamedTuple):
+    """A transaction in a file of either mode."""
+
+    number: int
+    is_whole: bool
+    """Whether it replaces the whole content."""
+    tables: Mapping[str, Any]
+    """The rows by table and UUID. None deletes a row."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Question:
     """An archive, and what its cluster has now."""
@@ -51,26 +68,50 @@ class Question:
     oldest_revision: int = 0
     oldest_request_ms: int = 0
     """What is older than these may have expired instead of being lost."""
+    shared_revision: int | None = None
+    """With active-backup databases: the last revision before the archive and the cluster parted."""
+    shared_nb: NbPosition | None = None
+    """And the last position of NB."""
+    query: tuple[str, ...] = ()
+    """The command that runs a read-only transaction on the cluster's database."""
 
 
 def lost_changes(question: Question) -> LostChanges:
     """Return what the archive has and the cluster lacks. Raises `OSError`."""
-    log = RaftLog(Path(question.archive))
-    entries = list(log.read_committed())
+    archive = Path(question.archive)
+    if not is_clustered(archive):
+        with archive.open("rb") as stream:
+            reader = FrameReader(stream.fileno())
+            transactions = (frame for start, frame in frames(stream) if start)  # the first record is the schema
+            entries = (_standalone_entry(number, reader, frame) for number, frame in enumerate(transactions, start=1))
+            if question.database is Database.OVENBIRD:
+                return _declared_changes(entries, question)
+            return _unreplicated_rows(list(entries), question)
+    log = RaftLog(archive)
+    committed = list(log.read_committed())
     if log.snapshot is None:
         return LostChanges()
     if question.diverged_at:
-        entries += log.uncommitted  # their leader may have acknowledged them without telling this member
-    find = _declared_changes if question.database is Database.OVENBIRD else _foreign_rows
-    return find(log, [log.snapshot, *entries], question)
+        committed += log.uncommitted  # their leader may have acknowledged them without telling this member
+    entries = (_Entry(entry.number, *log.changes(entry)) for entry in (log.snapshot, *committed))
+    is_partial = log.snapshot.number >= question.diverged_at > 0
+    if question.database is Database.OVENBIRD:
+        found = _declared_changes(entries, question)
+        return replace(found, is_partial=found.is_partial or (is_partial and not found.count))
+    changes = _foreign_changes(entries, question.diverged_at)
+    return LostChanges(rows=tuple(map(str, changes.values())), is_partial=is_partial)
 
 
-def _declared_changes(log: RaftLog, entries: list[Entry], question: Question) -> LostChanges:
+def _standalone_entry(number: int, reader: FrameReader, frame: Frame) -> _Entry:
+    record = reader.record(frame.offset, frame.size_bytes)
+    return _Entry(number, is_whole=False, tables={name: rows for name, rows in record.items() if name[0] != "_"})
+
+
+def _declared_changes(entries: Iterable[_Entry], question: Question) -> LostChanges:
     """Identify revisions and requests by the random UUIDs of their rows, which survive even a recovery."""
     tables: dict[str, _Rows] = defaultdict(dict)
     late = set[str]()
-    for entry in entries:
-        is_whole, changes = log.changes(entry)
+    for number, is_whole, changes in entries:
         if is_whole:
             tables.clear()
         for table in changes.keys() & _EMPTY_ROWS.keys():
@@ -78,8 +119,10 @@ def _declared_changes(log: RaftLog, entries: list[Entry], question: Question) ->
                 before = tables[table].pop(uuid, _EMPTY_ROWS[table])
                 if row is not None:
                     tables[table][uuid] = {**before, **row}
-                if not is_whole and entry.number >= question.diverged_at > 0:
+                if not is_whole and number >= question.diverged_at > 0:
                     late.add(uuid)
+    if (shared := question.shared_revision) is not None:
+        late.update(uuid for uuid, row in tables[history.TABLE].items() if row["revision"] > shared)
     kept = set(question.kept)
 
     def missing(table: str, column: str, oldest: int) -> list[dict[str, Any]]:
@@ -99,13 +142,12 @@ def _declared_changes(log: RaftLog, entries: list[Entry], question: Question) ->
         if row["kind"] == event_log.CHANGE and row["revision"] not in revisions
     )
     manifest, deleted = _outcome(tables, revisions)
-    is_hidden = entries[0].number >= question.diverged_at > 0 and not (revisions or requests)
     return LostChanges(
         revisions={str(revision): tuple(map(str, keys)) for revision, keys in revisions.items()},
         manifest=manifest,
         deleted=deleted,
         requests=requests,
-        is_partial=is_hidden or not all(revisions.values()),
+        is_partial=not all(revisions.values()),
     )
 
 
@@ -124,28 +166,88 @@ def _outcome(tables: Mapping[str, _Rows], revisions: Mapping[int, list[Key]]) ->
     return render_documents(filter(None, objects.values())), tuple(map(str, deleted))
 
 
-def _foreign_rows(log: RaftLog, entries: list[Entry], question: Question) -> LostChanges:
-    """Return the changes to the rows of other systems. The controller writes its own rows again."""
-    names: dict[str, str] = {}
-    """UUID -> the description of a foreign row."""
+@dataclass(slots=True)
+class _RowChange:
+    """What has happened to a row of another system."""
+
+    table: str
+    description: str
+    action: str = ""
+    columns: set[str] = field(default_factory=set)
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.description}"
+
+
+def _foreign_changes(entries: Iterable[_Entry], first: int) -> dict[str, _RowChange]:
+    """Return the changes to the rows of other systems from an entry on, by UUID.
+
+    The controller writes its own rows again.
+    """
+    foreign: dict[str, _RowChange] = {}
     owned = set[str]()
-    actions: dict[str, str] = {}
-    for entry in entries:
-        is_whole, changes = log.changes(entry)
+    for number, is_whole, changes in entries:
         for table, uuid, row in _rows(changes):
-            is_new = uuid not in names and uuid not in owned
+            is_new = uuid not in foreign and uuid not in owned
             if is_new and row is not None and _is_own(row):
                 owned.add(uuid)
             elif is_new:
-                names[uuid] = " ".join(filter(None, (table, _name(row), uuid)))
-            if is_whole or entry.number < question.diverged_at or uuid in owned:
+                foreign[uuid] = _RowChange(table, " ".join(filter(None, (table, _name(row), uuid))))
+            if is_whole or number < first or uuid in owned:
                 continue
+            change = foreign[uuid]
             if row is None:
-                actions[uuid] = "deleted"
+                change.action = "deleted"
             elif is_new or row.keys() - _DERIVED_COLUMNS:
-                actions.setdefault(uuid, "created" if is_new else "updated")
-    rows = tuple(f"{action} {names[uuid]}" for uuid, action in actions.items())
-    return LostChanges(rows=rows, is_partial=entries[0].number >= question.diverged_at)
+                change.columns |= row.keys() - _DERIVED_COLUMNS
+                # Replication deletes all rows when it reconnects, and inserts them again.
+                change.action = "created" if is_new else change.action if change.action == "created" else "updated"
+    return {uuid: change for uuid, change in foreign.items() if change.action}
+
+
+def _unreplicated_rows(entries: Sequence[_Entry], question: Question) -> LostChanges:
+    """Return the changes to the rows of other systems that followed the shared position, and that the cluster lacks.
+
+    That position is only as exact as the controller's beat, so each changed row is compared with the cluster's.
+    """
+    shared = question.shared_nb
+    beats = {entry.number: int(beat) for entry in entries if (beat := _key_of(entry, CONTROL_TABLE, BEAT)).isdecimal()}
+    if shared is None or max(beats.values(), default=shared.beat) < shared.beat:
+        return LostChanges()
+    marks = [number for number, beat in beats.items() if beat <= shared.beat]
+    if shared.handover:
+        marks += [entry.number for entry in entries if _key_of(entry, "NB_Global", HANDOVER_KEY) == shared.handover]
+    changes = _foreign_changes(entries, max(marks, default=0) + 1)
+    if not changes:
+        return LostChanges()
+    tables = sorted({change.table for change in changes.values()})
+    selects = json.dumps([Database.NB.value, *({"op": "select", "table": table, "where": []} for table in tables)])
+    with tempfile.TemporaryDirectory(prefix="ovenbird-archive-") as directory:
+        copy = shutil.copyfile(question.archive, Path(directory, "nb.db"))
+        os.truncate(copy, condition(copy).intact_bytes)  # ovsdb-tool rejects a bad record
+        archived = _select("ovsdb-tool", "query", str(copy), selects) if copy.stat().st_size else {}
+    current = _select(*question.query, selects)
+
+    def is_lost(uuid: str, change: _RowChange) -> bool:
+        if change.action == "deleted" or uuid not in current:
+            return (change.action == "deleted") == (uuid in current)
+        before = archived.get(uuid, current[uuid])
+        return any(before.get(column) != current[uuid].get(column) for column in change.columns)
+
+    rows = tuple(str(change) for uuid, change in changes.items() if is_lost(uuid, change))
+    return LostChanges(rows=rows, is_partial=bool(rows and beats and not marks))
+
+
+def _key_of(entry: _Entry, table: str, key: str) -> str:
+    """Return the value that an entry gives to a key in the external_ids of a table's rows, or ""."""
+    maps = (row["external_ids"][1] for row in entry.tables.get(table, {}).values() if row and "external_ids" in row)
+    return next((str(value) for pairs in maps for name, value in pairs if name == key), "")
+
+
+def _select(*argv: str) -> _Rows:
+    """Return the rows that a command selects. Raises `CalledProcessError`."""
+    results = json.loads(subprocess.run(argv, capture_output=True, check=True).stdout)
+    return {row["_uuid"][1]: row for result in results for row in result["rows"]}
 
 
 def _rows(changes: Mapping[str, Any]) -> Iterator[tuple[str, str, dict[str, Any] | None]]:

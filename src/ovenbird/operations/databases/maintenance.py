@@ -19,6 +19,7 @@ from ovenbird.controller.records.maintenance import (
     propose_request,
 )
 from ovenbird.controller.service import ControllerService
+from ovenbird.model.clock import is_pending
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.model.layout import Layout
@@ -154,7 +155,7 @@ class Maintenance(Procedure):
     def unrecorded(self) -> Operation | None:
         """Return the request that an older version has posted for this host."""
         old = latest_request(self.service.store.state)
-        if old is None or old.id.startswith(_OWN_PREFIX) or old.is_over or old.until_s < time.time():
+        if old is None or old.id.startswith(_OWN_PREFIX) or old.is_over or not is_pending(old.until_s, time.time()):
             return None
         is_known = any(each.checkpoint.get("request") == old.id for each in self.records.all())
         if old.host != self.service.node or is_known:

@@ -213,7 +213,7 @@ class HostRemoval(Procedure):
             _log.warning(HOST_LEFT, extra={"host": name, "routers": operation.result["left"]["routers"]})
             return Finished(f"the members of {name} have left all databases" if members else "")
         is_paused = self.service.store.paused
-        is_due = is_paused or time.time() - operation.progressed_s > AUTOMATIC_S
+        is_due = is_paused or abs(time.time() - operation.progressed_s) > AUTOMATIC_S
         deleted = [each.checkpoint[MEMBERS] for each in self.records.all() if is_removing(each) and is_deleted(each)]
         if is_due and (dead := next_dead_member(voters, deleted)) is not None:
             database, removal = dead

@@ -243,7 +243,7 @@ class HostUpgrade(Procedure):
         mark = self._mark()
         if mark is None or mark.host != one.host.name:
             return None
-        is_recent = time.time() - mark.ended_s < RECENT_S
+        is_recent = abs(time.time() - mark.ended_s) < RECENT_S
         return stage_of(mark, one) if not mark.ended_s or (is_recent and one.facts.packages.are_settled) else None
 
     async def _blockers(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from ovenbird.model.reports.facts import CLOCK_SKEW_S
+from ovenbird.model.clock import is_future
 
 EVERY_S = 3600
 SECOND_S = 300
@@ -45,14 +45,14 @@ def with_backup(stored: Sequence[StoredBackup], name: str, made_s: int, cluster_
 
 def latest_time_s(made_s: Iterable[int], now_s: float) -> int | None:
     """Return the last of these creation times that is not in the future."""
-    return next((at_s for at_s in reversed(list(made_s)) if at_s <= now_s + CLOCK_SKEW_S), None)
+    return next((at_s for at_s in reversed(list(made_s)) if not is_future(at_s, now_s)), None)
 
 
 def is_backup_due(made_s: Iterable[int], now_s: float) -> bool:
     """Whether to make a backup. The second one follows sooner, because the one that `init` makes has no networks."""
     times_s = list(made_s)
     interval_s = EVERY_S if len(times_s) > 1 else SECOND_S
-    return not times_s or not -CLOCK_SKEW_S <= now_s - times_s[-1] < interval_s
+    return not times_s or is_future(times_s[-1], now_s) or now_s - times_s[-1] >= interval_s
 
 
 def expired_backups(stored: Sequence[StoredBackup]) -> list[StoredBackup]:

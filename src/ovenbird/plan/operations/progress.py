@@ -74,8 +74,8 @@ def stuck_reason(operation: Operation, now_s: float, *, is_executor_reporting: b
         return ""
     if not is_executor_reporting:
         return f"the agent on {operation.executor}, which runs it, is not reporting"
-    if now_s - operation.progressed_s > STUCK_S:
-        minutes = int(now_s - operation.progressed_s) // 60
+    if (idle_s := abs(now_s - operation.progressed_s)) > STUCK_S:  # it may have progressed with a wrong clock
+        minutes = int(idle_s) // 60
         return f"no progress for {minutes} min" + (f": {operation.waiting}" if operation.waiting else "")
     return ""
 

@@ -1,22 +1,25 @@
-"""Decides which replica of the active-backup databases may be promoted: never one that is older than another host's.
+"""The one decision of a host with active-backup databases: whether it may be active, and what it does (ADR 0063). Pure.
 
-Each host stores a record: the latest term that it knows, the host that was active in it, and the term's successors,
-which are the hosts whose replicas were in sync. Only a successor can start the next term. So if all successors of the
-latest known term are online and none knows a later term, there is no later term, and the last active host resumes. A
-host becomes a successor only after the active host has recorded that, and is promoted only if it replicated until the
-active host left. The last active host has all changes of its term unless its disk was reverted to a snapshot, so the
-successors also compare their revisions while no host is active.
+Three rules keep every acknowledged change on the host that is promoted.
 
-The record is one line, which the OCF agent also reads and writes. `7 h1 h1 h2` means term 7, active host h1, successors
-h1 and h2.
+- The active host lists its standbys in the database, and a change is acknowledged when they have confirmed it. It
+  takes a standby off the list only when that one can no longer be promoted: it has been barred, or has left.
+- A standby that was listed until the active host left may be promoted at once.
+- Any other host waits for all successors of the latest known term, because only these can have begun a later one. Their
+  copies are then compared, and the newest is promoted.
+
+Time is counted in checks, so that a host that was frozen does not take the gap for evidence.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from ovenbird.model.errors import Refused, UserError
+from ovenbird.plan.databases.lineage import is_newer, leaderships
+from ovenbird.plan.databases.terms import Copy, StoredTerm
+from ovenbird.plan.pacemaker.record import ReplicaStatus, Term, latest_term
 
 ACTIVE_SCORE = 100
 """Promotion score of the last active host, which may have changes that were not replicated.
@@ -24,48 +27,19 @@ ACTIVE_SCORE = 100
 While it is active, it adds the number of its term.
 """
 SUCCESSOR_SCORE = 50
-_ACTIVE, _IN_SYNC = "acts", "in-sync"
+PUBLISHED_TERMS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Term:
-    """The period during which one host was active, as known to some host."""
+class Patience:
+    """Numbers of consecutive checks, which are a second apart."""
 
-    number: int = 0
-    """0: no host has ever been active."""
-    active: str = ""
-    successors: frozenset[str] = frozenset()
-
-    def __str__(self) -> str:
-        return " ".join((str(self.number), self.active or "-", *sorted(self.successors)))
-
-
-def read_term(text: str) -> Term:
-    """Parse a record. An invalid one counts as empty."""
-    words = text.split()
-    if len(words) < 2 or not words[0].isdecimal():
-        return Term()
-    return Term(number=int(words[0]), active=words[1].strip("-"), successors=frozenset(words[2:]))
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicaStatus:
-    """The database status that a host publishes to the others."""
-
-    term: Term = Term()
-    is_active: bool = False
-    """Whether its databases are the active ones."""
-    in_sync: bool = False
-    """Whether its databases replicate the active ones and are complete."""
-
-    def __str__(self) -> str:
-        return f"{_ACTIVE if self.is_active else _IN_SYNC if self.in_sync else '-'} {self.term}"
-
-
-def read_replica_status(text: str) -> ReplicaStatus:
-    """Parse the status that a host has published."""
-    word, _, term = text.partition(" ")
-    return ReplicaStatus(term=read_term(term), is_active=word == _ACTIVE, in_sync=word == _IN_SYNC)
+    stalled: int = 10
+    """A standby that has not caught up for so long is barred."""
+    excluded: int = 7
+    """Longer than the OCF agent's takeover delay, and than Corosync needs to deliver a message or to drop a host."""
+    settled: int = 30
+    """Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,23 +50,88 @@ class PromotionState:
     record: Term
     others: Mapping[str, ReplicaStatus]
     """The status of the other hosts that are online."""
-    is_active: bool
-    """Whether this host's databases are the active ones."""
-    followed: int
-    """The term whose active host the local databases were last configured to replicate."""
-    replicates: bool
-    """Whether all local databases report that they are replicating."""
+    copy: Copy | None
+    """This host's copy of the Ovenbird database; None until its server has loaded it."""
     has_majority: bool
-    is_settled: bool
-    """Whether it has had quorum with the same hosts for so long that no other host can have been promoted."""
+    is_active: bool = False
+    """Whether Pacemaker has promoted this host."""
+    is_serving: bool = False
+    """Whether all its servers respond, and accept changes."""
+    followed: int = 0
+    """The term whose active host the local databases were last configured to replicate."""
+    replicates: bool = False
+    """Whether all local servers say that they replicate. They still do after they have lost their connection."""
+    is_receiving: bool = False
+    """Whether the replicas have just been seen to catch up with an active database."""
+    bars: Mapping[str, int] = field(default_factory=dict)
+    """Online host -> the term whose active host has barred it from promotion."""
+    damaged: tuple[str, ...] = ()
+    """The databases whose files on this host have lost records."""
+    unfenced: frozenset[str] = frozenset()
+    """The offline hosts that may still be running, and may fence this one."""
     undeclared: frozenset[str] = frozenset()
     """The online hosts that this host's configuration lacks: it is outdated, or removed them during a split brain."""
-    revisions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """While no host is active: online host, including this one -> the term and the revision of its replica."""
     better_connected: str = ""
     """A host that may be promoted and has the management network, which this host has lost."""
     has_lost_lease: bool = False
     """Whether this host is active only because it has not demoted itself yet."""
+    missed_checks: int = 0
+    """For how many checks this host has just been frozen. It has not seen whether it was excluded meanwhile."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Memory:
+    """What one decision passes to the next."""
+
+    is_successor: bool = False
+    """Whether this replica was in sync until now, or until the active host left."""
+    peers: frozenset[tuple[str, int]] = frozenset()
+    """The other online hosts, with their bars."""
+    stable_checks: int = 0
+    """For how long these have not changed, while this host had a quorum."""
+    beats: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    """On the active host: standby -> its beat, and the number of checks since that has advanced."""
+
+
+@dataclass(frozen=True, slots=True)
+class Archive:
+    """Copy the replicas, and have the copies examined for changes that the active host lacks."""
+
+
+@dataclass(frozen=True, slots=True)
+class Follow:
+    """Replicate the active host of a term, which replaces the content of the replicas."""
+
+    number: int
+    host: str
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """Stop replicating. Otherwise the servers would reconnect, and take the content of a later term unarchived."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreTerm:
+    """Add the active host's term to its database, which lacks it."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListStandbys:
+    """Change the standbys whose confirmations a change waits for."""
+
+    hosts: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Bar:
+    """Bar a host from promotion in a term, or with 0 lift its bar. That works even if its agent is not running."""
+
+    host: str
+    number: int
+
+
+Action = Archive | Follow | Hold | StoreTerm | ListStandbys | Bar
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +143,7 @@ class PromotionBlocker:
     """The absent hosts that may have newer data."""
     is_active_undeclared: bool = False
     """Whether the active host is missing from this host's configuration."""
+    is_damaged: bool = False
 
     @classmethod
     def waiting_for(cls, hosts: Collection[str]) -> PromotionBlocker:
@@ -116,14 +156,13 @@ class PromotionDecision:
     """The decision for one host."""
 
     status: ReplicaStatus
-    """The status to publish, including the record to store."""
-    follow: int = 0
-    """The term whose active host to replicate; 0: there is none."""
-    is_successor: bool = False
-    """Whether this replica was in sync until now, or until the active host left. Pass it to the next decision."""
+    """The status to publish, including the record to store. The record is stored before the actions are taken."""
+    actions: tuple[Action, ...] = ()
+    """Each is taken only if the earlier ones have succeeded."""
     score: int | None = None
     """The score with which this replica may become or stay active; None: it must not."""
     blocker: PromotionBlocker | None = None
+    memory: Memory = field(default_factory=Memory)
 
     @property
     def why(self) -> str:
@@ -131,13 +170,37 @@ class PromotionDecision:
         return self.blocker.why if self.blocker else ""
 
 
-def decide_promotion(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
-    """Return the decision for a host. `was_successor` is `is_successor` of the previous decision."""
-    decision = _by_data(seen, was_successor=was_successor)
+PATIENCE = Patience()
+
+
+def decide_promotion(seen: PromotionState, memory: Memory, patience: Patience = PATIENCE) -> PromotionDecision:
+    """Return the decision for a host. `memory` is that of the previous decision."""
+    peers = frozenset((host, seen.bars.get(host, 0)) for host in seen.others)
+    is_stable = seen.has_majority and not seen.has_lost_lease and peers == memory.peers
+    stable_checks = min(memory.stable_checks + 1, patience.settled) if is_stable else 0
+    memory = replace(memory, peers=peers, stable_checks=stable_checks)
+    decision = _while_active(seen, memory, patience) if seen.is_active else _while_standby(seen, memory, patience)
+    if seen.damaged:
+        why = f"its file of {_names(seen.damaged)} is damaged or was missing"
+        return replace(decision, score=None, blocker=PromotionBlocker(why=why, is_damaged=True))
     if seen.better_connected and decision.score is not None:
         why = f"it has lost the management network, unlike {seen.better_connected}"
         return replace(decision, score=None, blocker=PromotionBlocker(why=why))
     return decision
+
+
+def may_prepare_term(seen: PromotionState, record: Term) -> bool:
+    """Whether to prepare the next term. The OCF agent promotes no host without one, whatever its score.
+
+    An active host that is demoted must first find out whether a successor has replaced it.
+    """
+    is_alone = record.successors == {seen.host}
+    return seen.host in record.successors and not seen.damaged and (is_alone or not seen.is_active)
+
+
+def next_record(record: Term, term: StoredTerm) -> Term:
+    """Return the record with which a term begins. Its standbys may be promoted before they have learned of it."""
+    return replace(record.next(term.host), successors=frozenset({term.host, *term.standbys}))
 
 
 def better_connected(host: str, reach: Mapping[str, int], promotable: Collection[str]) -> str:
@@ -145,49 +208,196 @@ def better_connected(host: str, reach: Mapping[str, int], promotable: Collection
     return min((name for name in promotable if host in reach and reach.get(name, 0) > reach[host]), default="")
 
 
-def _by_data(seen: PromotionState, *, was_successor: bool) -> PromotionDecision:
-    if seen.is_active:
-        return _while_active(seen)
+def _while_standby(seen: PromotionState, memory: Memory, patience: Patience) -> PromotionDecision:
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
+    active = {one.term.number: host for host, one in seen.others.items() if one.is_active}
     if strangers := sorted(host for host in seen.undeclared if seen.others[host].is_active):
         why = f"{strangers[0]} is active, but is not a central host in this host's configuration"
         undeclared = PromotionBlocker(why=why, is_active_undeclared=True)
         return PromotionDecision(status=ReplicaStatus(term=seen.record), blocker=undeclared)
-    uncompared = record.successors.intersection({seen.host, *seen.others}).difference(seen.revisions)
-    if uncompared and (reverted := _reverted_from(record, seen)):
-        # With the later term in its record, this host would resume before the revisions can be compared.
-        why = f"{reverted.why}, and the revision of {_names(uncompared)} is unknown"
-        return PromotionDecision(status=ReplicaStatus(term=seen.record), blocker=PromotionBlocker(why=why))
     # An active host with an earlier term either starts a later one or steps down. Its data must not replace newer data.
-    active_terms = {one.term.number for one in seen.others.values() if one.is_active}
-    follow = record.number if record.number in active_terms else 0
-    in_sync = bool(follow) and follow == seen.followed and seen.replicates
-    is_successor = in_sync or (was_successor and not active_terms and seen.has_majority)
-    blocker = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
-    if ahead := _ahead_of_last_active(record, seen.revisions):
-        why = f"{ahead} has newer data than {record.active}, whose disk was reverted"
-        blocker = None if ahead == seen.host else PromotionBlocker(why=why)
-        record = replace(record, successors=record.successors | {ahead})  # the snapshot may be older than its sync
-    standing = ReplicaStatus(term=record, in_sync=in_sync)
+    was_present = seen.missed_checks < patience.excluded
+    source = active.get(record.number, "") if was_present else ""
+    is_following = bool(source) and seen.followed == record.number
+    is_barred = seen.bars.get(seen.host, 0) >= record.number > 0
+    in_sync = is_following and seen.replicates and _is_listed(seen, record) and not is_barred
+    outlasts_active = memory.is_successor and not active and was_present and seen.has_majority and not is_barred
+    memory = replace(memory, is_successor=(in_sync or outlasts_active) and not seen.damaged, beats={})
+
+    blocker = None
+    if not (memory.is_successor and seen.host in record.successors):
+        blocker = _blocker(seen, record, is_barred=is_barred, has_active=bool(active))
+        blocker = blocker or _uncompared(seen, record, memory, patience)
+    if blocker is None:  # the snapshot of a reverted active host may be older than this host's sync
+        record = replace(record, successors=record.successors | {seen.host})
+    elif _has_forgotten(seen, record):  # with the later term in its record, it would no longer know that
+        record = seen.record
+
+    actions: tuple[Action, ...] = ()
+    if source and not is_following and seen.copy is not None:
+        actions = (*([Archive()] if seen.copy.position else []), Follow(record.number, source))
+    elif not source and (active or not seen.is_receiving):
+        actions = (Hold(),)
+    if is_barred and blocker is None:  # the host that barred it has lost its data
+        actions = (*actions, Bar(seen.host, 0))
+    status = ReplicaStatus(
+        term=record,
+        in_sync=in_sync and not seen.damaged,
+        is_barred=is_barred,
+        is_damaged=bool(seen.damaged),
+        is_loading=seen.copy is None,
+        lineage=seen.copy.lineage[-PUBLISHED_TERMS:] if seen.copy and not (source or seen.damaged) else None,
+    )
     score = None if blocker else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
-    return PromotionDecision(status=standing, follow=follow, is_successor=is_successor, score=score, blocker=blocker)
+    return PromotionDecision(status=status, actions=actions, score=score, blocker=blocker, memory=memory)
 
 
-def _while_active(seen: PromotionState) -> PromotionDecision:
-    """Step down if another host knows a later term of this one: it was promoted alone after its disk was reverted."""
-    latest = latest_term({host: one for host, one in seen.others.items() if host not in seen.undeclared})
-    if reverted := _reverted_from(latest, seen):
-        return PromotionDecision(status=ReplicaStatus(term=seen.record, is_active=True), blocker=reverted)
-    # A host that thaws still has its score. With a tie, Pacemaker could demote the host that has replaced it.
-    record = _updated_record(seen)
-    return PromotionDecision(status=ReplicaStatus(term=record, is_active=True), score=ACTIVE_SCORE + record.number)
+def _is_listed(seen: PromotionState, record: Term) -> bool:
+    """Whether this host's own replica says that changes wait for it, and so has all that were acknowledged.
+
+    An active host of version 0.2.0 stores no term, and waits for no standby.
+    """
+    if seen.copy is None:
+        return False
+    term = seen.copy.term
+    return term is None or term.number != record.number or seen.host in term.standbys
 
 
-def _reverted_from(latest: Term, seen: PromotionState) -> PromotionBlocker | None:
-    """Return a blocker if this host was active in the latest term, but has no record of that term."""
-    if latest.active == seen.host and latest.number > seen.record.number:
-        return PromotionBlocker(why=f"its disk was reverted from term {latest.number} to an earlier one")
+def _has_forgotten(seen: PromotionState, latest: Term) -> bool:
+    """Whether this host was active in the latest term, but has no record of it, because its disk was reverted."""
+    return latest.active == seen.host and latest.number > seen.record.number
+
+
+def _blocker(seen: PromotionState, record: Term, *, is_barred: bool, has_active: bool) -> PromotionBlocker | None:
+    """Return why a host that has not been in sync until now must not be promoted."""
+    if not record.number:
+        return PromotionBlocker(why="no host has ever been active")
+    if seen.copy is None:
+        return PromotionBlocker(why="its database server has not loaded the file yet")
+    own, last_active = seen.copy.lineage, seen.others.get(record.active)
+    is_successor = seen.host in record.successors and (seen.host == record.active or not is_barred)
+    replaces_last_active = False
+    if last_active is not None and not has_active:
+        is_reverted = last_active.lineage is not None and is_newer(own, last_active.lineage)
+        term = seen.copy.term
+        is_complete = term is not None and term.number == record.number and seen.host in term.standbys
+        replaces_last_active = is_reverted or (last_active.is_damaged and is_successor and is_complete)
+    if not (is_successor or replaces_last_active):
+        latest_on = record.successors - {seen.host}
+        blocker = PromotionBlocker(why=f"its replica is not in sync: the latest data was on {_names(latest_on)}")
+        return blocker if has_active else replace(blocker, newer_hosts=tuple(sorted(latest_on - seen.others.keys())))
+    if seen.host != record.active and not replaces_last_active:
+        return PromotionBlocker.waiting_for([record.active])
+    if away := record.successors - seen.others.keys() - {seen.host}:
+        return PromotionBlocker.waiting_for(away)
+    if newer := [host for host, one in seen.others.items() if is_newer(one.lineage or (), own)]:
+        return PromotionBlocker(why=f"{_names(newer)} has newer data than {seen.host}")
     return None
+
+
+def _uncompared(seen: PromotionState, record: Term, memory: Memory, patience: Patience) -> PromotionBlocker | None:
+    """Wait for the other hosts' lineages. One without a running agent, or of version 0.2.0, publishes none."""
+    is_reverted, own = _has_forgotten(seen, record), seen.copy.lineage if seen.copy else ()
+
+    def is_awaited(other: ReplicaStatus) -> bool:
+        if other.is_damaged or other.lineage is not None:
+            return is_reverted and not (own or other.lineage or other.is_damaged)
+        return is_reverted or memory.stable_checks < (patience.settled if other.is_loading else patience.excluded)
+
+    if unknown := [host for host, one in seen.others.items() if is_awaited(one)]:
+        reverted = f"its disk was reverted from term {record.number} to an earlier one, and " if is_reverted else ""
+        return PromotionBlocker(why=f"{reverted}the copy on {_names(unknown)} has not been compared yet")
+    return None
+
+
+def _while_active(seen: PromotionState, memory: Memory, patience: Patience) -> PromotionDecision:
+    memory = replace(memory, is_successor=False)
+    latest = latest_term({host: one for host, one in seen.others.items() if host not in seen.undeclared})
+    status = ReplicaStatus(term=seen.record, is_active=True)
+    if _has_forgotten(seen, latest) or _is_outdated(seen):  # it was promoted while it was alone
+        why = f"its disk was reverted, or it has missed term {latest.number}"
+        return PromotionDecision(status=status, blocker=PromotionBlocker(why=why), memory=memory)
+    actions: tuple[Action, ...] = ()
+    record, term = seen.record, seen.copy.term if seen.copy else None
+    rivals = [one for one in seen.others.values() if one.term.active != seen.host and one.term.number >= record.number]
+    is_patient = memory.stable_checks < patience.settled
+    if seen.has_lost_lease or any(one.is_active or (one.lineage is None and is_patient) for one in rivals):
+        pass  # Pacemaker has not chosen between two active hosts yet, or their copies have not been compared
+    elif rivals:  # it has chosen this host after a split brain
+        record = Term(number=max(one.term.number for one in rivals)).next(seen.host)
+    elif term is None or (term.number, term.host) != (record.number, seen.host):
+        record = _with_successors(seen, (), is_settled=memory.stable_checks >= patience.settled)
+        actions = (StoreTerm(),) if seen.is_serving else ()
+    else:
+        earlier, memory = memory, replace(memory, beats=dict(_beats(seen, term, memory, patience)))
+        listed = _standbys(seen, term, earlier, memory, patience)
+        record = _with_successors(seen, listed, is_settled=memory.stable_checks >= patience.settled)
+        actions = tuple(_bars(seen, term, memory, patience))
+        if listed != term.standbys.keys() and seen.is_serving:
+            actions = (*actions, ListStandbys(listed))
+    # A host that thaws still has its score. With a tie, Pacemaker could demote the host that has replaced it.
+    score = ACTIVE_SCORE + record.number
+    return PromotionDecision(status=replace(status, term=record), actions=actions, score=score, memory=memory)
+
+
+def _is_outdated(seen: PromotionState) -> bool:
+    """Whether another host's copy has a later term, and knows nothing of the one in which this host is active."""
+    own = seen.copy.lineage[-1:] if seen.copy else ()
+    copies = (one.lineage for host, one in seen.others.items() if one.lineage and host not in seen.undeclared)
+    return bool(own) and any(
+        copy[-1].term > own[0].term and not leaderships(own) <= leaderships(copy) for copy in copies
+    )
+
+
+def _beats(
+    seen: PromotionState, term: StoredTerm, memory: Memory, patience: Patience
+) -> Iterator[tuple[str, tuple[int, int]]]:
+    """Yield the beat of each standby and its age. A standby is not blamed while this host's own servers fail."""
+    assert seen.copy is not None
+    for host in seen.others.keys() | term.standbys.keys():
+        confirmed = seen.copy.confirmations.get(host)
+        beat = confirmed.beat if confirmed and confirmed.term == term.id else 0
+        before, age = memory.beats.get(host, (beat, 0))
+        yield host, (beat, min(age + 1, patience.stalled) if beat == before and seen.is_serving else 0)
+
+
+def _standbys(
+    seen: PromotionState, term: StoredTerm, earlier: Memory, memory: Memory, patience: Patience
+) -> frozenset[str]:
+    """Return the hosts whose confirmations a change must wait for."""
+    caught_up = {
+        host for host in seen.others if host in earlier.beats and memory.beats[host][0] > earlier.beats[host][0]
+    }
+
+    def is_excluded(host: str) -> bool:
+        if host not in seen.others:
+            return memory.stable_checks >= (patience.settled if host in seen.unfenced else patience.excluded)
+        if memory.beats[host][1] < patience.stalled or seen.bars.get(host) != term.number:
+            return False
+        knows = seen.others[host].is_barred and seen.others[host].term.number == term.number
+        return knows or memory.stable_checks >= patience.excluded
+
+    return frozenset({*caught_up, *(host for host in term.standbys if not is_excluded(host))})
+
+
+def _bars(seen: PromotionState, term: StoredTerm, memory: Memory, patience: Patience) -> Iterator[Bar]:
+    """Bar every host, unless its replica keeps up and has the change that listed it."""
+    assert seen.copy is not None
+    for host in sorted(seen.others):
+        confirmed = seen.copy.confirmations.get(host)
+        is_listed = confirmed is not None and (confirmed.term, confirmed.listed) == (term.id, term.standbys.get(host))
+        number = 0 if is_listed and memory.beats[host][1] < patience.stalled else term.number
+        if seen.bars.get(host, 0) != number:
+            yield Bar(host, number)
+
+
+def _with_successors(seen: PromotionState, listed: Collection[str], *, is_settled: bool) -> Term:
+    """Return the active host's record. A successor that has left is kept for a while: it may have been promoted."""
+    number = seen.record.number
+    following = {host for host, one in seen.others.items() if one.in_sync and one.term.number == number}
+    barred = {host for host, one in seen.others.items() if one.is_barred and one.term.number == number}
+    former = frozenset[str]() if is_settled else seen.record.successors - barred
+    return replace(seen.record, successors=frozenset({seen.host, *listed, *following, *former}))
 
 
 def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
@@ -200,9 +410,11 @@ def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus]
         raise Refused(f"{acting} has the active databases: there is nothing to recover", code="is_active", subject=host)
     if alive := sorted(others.keys() & set(gone)):
         raise UserError(f"{alive[0]} is not lost: its Pacemaker responds", subject=alive[0])
-    newest = latest_term({**others, host: ReplicaStatus(term=record)})
-    if newest != record or (record.active in others and record.active != host):
-        better = newest.active if newest.active in others else _names(others.keys())
+    intact = {name: one for name, one in others.items() if not one.is_damaged}
+    newest = latest_term({**intact, host: ReplicaStatus(term=record)})
+    last_active = intact.get(record.active)
+    if newest != record or (last_active and last_active.term.number == record.number):
+        better = newest.active if newest.active in intact else _names(intact.keys())
         hint = f"run the same command on {better}"
         raise Refused(f"{better} has a newer copy", code="not_the_newest", subject=host, hint=hint)
     if left := (record.successors | {record.active}) - others.keys() - {host} - set(gone) - {""}:
@@ -216,67 +428,7 @@ def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus]
                 f"`ovenbird db recover {words}`"
             ),
         )
-    return Term(number=record.number + 1, active=host, successors=frozenset({host}))
-
-
-def latest_term(standings: Mapping[str, ReplicaStatus]) -> Term:
-    """Return the latest term that any host knows, preferring the record of that term's active host."""
-    newest = max((one.term.number for one in standings.values()), default=0)
-    knowing = {host: one.term for host, one in standings.items() if one.term.number == newest}
-    return next((term for host, term in knowing.items() if term.active == host), next(iter(knowing.values()), Term()))
-
-
-def first_missing_revision(own: Mapping[int, str], active: Mapping[int, str]) -> int | None:
-    """Return the first revision of a replica that the active database lacks, or None if it lacks none.
-
-    Both histories map a revision to the UUID of its row, because a host that has lost revisions reuses their numbers.
-    """
-    oldest = min(active, default=0)  # earlier rows have expired
-    return min((number for number, row in own.items() if number >= oldest and active.get(number) != row), default=None)
-
-
-def _updated_record(seen: PromotionState) -> Term:
-    """Return the active host's updated record. A successor that left is kept for a while: it may have been promoted.
-
-    After a split brain, the host that Pacemaker has chosen starts a term that is later than the other host's. Pacemaker
-    has not chosen while both are active, and never chooses a host that has lost its lease.
-    """
-    if seen.has_lost_lease:
-        return seen.record
-    number = seen.record.number
-    rival = max((one.term.number for one in seen.others.values() if one.term.active != seen.host), default=0)
-    if rival >= number:
-        if any(one.is_active for one in seen.others.values()):
-            return seen.record
-        return Term(number=rival + 1, active=seen.host, successors=frozenset({seen.host}))
-    following = {host for host, one in seen.others.items() if one.in_sync and one.term.number == number}
-    former = frozenset[str]() if seen.is_settled else seen.record.successors
-    return replace(seen.record, successors=frozenset({seen.host, *following, *former}))
-
-
-def _ahead_of_last_active(record: Term, revisions: Mapping[str, tuple[int, int]]) -> str:
-    """Return the host with the latest changes of a term if the term's active host lacks them, or "".
-
-    That host's snapshot may be from the same term or from an earlier one.
-    """
-    of_term = [host for host, (number, _) in sorted(revisions.items()) if number == record.number]
-    newest = max(of_term, key=revisions.__getitem__, default="")
-    return newest if newest and record.active in revisions and revisions[newest] > revisions[record.active] else ""
-
-
-def _promotion_blocker(
-    host: str, record: Term, there: Mapping[str, ReplicaStatus], *, is_heir: bool
-) -> PromotionBlocker | None:
-    if not record.number:
-        return PromotionBlocker(why="no host has ever been active")
-    if host not in record.successors:
-        return PromotionBlocker(why=f"its replica is not in sync: the latest data was on {_names(record.successors)}")
-    if is_heir:
-        return None
-    if host != record.active:
-        return PromotionBlocker.waiting_for([record.active])
-    away = record.successors - there.keys() - {host}
-    return PromotionBlocker.waiting_for(away) if away else None
+    return record.next(host)
 
 
 def _names(hosts: Iterable[str]) -> str:

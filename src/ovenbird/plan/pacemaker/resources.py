@@ -28,6 +28,8 @@ ADDRESS = "ovenbird-address"
 WITH_ACTIVE = "ovenbird-address-with-active"
 AFTER_ACTIVE = "ovenbird-address-after-active"
 ON_CENTRALS = "ovenbird-databases-on-central-hosts"
+REMOVED_FROM = "ovenbird-removed-from-"
+"""With a host's name: the ban that `packaging/debian/prerm` adds."""
 
 DATABASE_OPERATIONS = (
     Operation("start", 120),
@@ -94,7 +96,18 @@ def without_our_resources(cib: str) -> str:
 
     def remove(configuration: Element) -> None:
         for section in (section for name in ("constraints", "resources") for section in configuration.iter(name)):
-            for each in [each for each in section if _is_ours(each)]:
+            for each in [each for each in section if _is_ours(each) or each.get("id", "").startswith(REMOVED_FROM)]:
+                section.remove(each)
+
+    return changed(cib, remove)
+
+
+def without_removal_ban(cib: str, host: str) -> str:
+    """Return the CIB without the ban from the removal of a host's package, or the identical text if it has none."""
+
+    def remove(configuration: Element) -> None:
+        for section in configuration.iter("constraints"):
+            for each in [each for each in section if each.get("id") == REMOVED_FROM + host]:
                 section.remove(each)
 
     return changed(cib, remove)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from ovenbird.model.reports.facts import CLOCK_SKEW_S, BackupReport
+from ovenbird.model.clock import is_future
+from ovenbird.model.reports.facts import BackupReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,5 +37,5 @@ def cluster_backups(reports: Mapping[str, BackupReport], up: Collection[str], no
 def _newest(times_s: Mapping[str, int | None], now_s: float) -> BackupOnHost | None:
     """Return the newest backup. A host whose clock is ahead must not hide that all backups have stopped."""
     backups = (BackupOnHost(host=host, made_s=made_s) for host, made_s in sorted(times_s.items()) if made_s is not None)
-    plausible = (backup for backup in backups if backup.made_s <= now_s + CLOCK_SKEW_S)
+    plausible = (backup for backup in backups if not is_future(backup.made_s, now_s))
     return max(plausible, key=lambda backup: backup.made_s, default=None)

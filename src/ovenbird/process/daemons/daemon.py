@@ -63,6 +63,8 @@ class DaemonSpec:
     """Whether to restart the daemon if its command line has changed. Only for daemons whose restart has no impact."""
     is_ovs: bool = True
     """Whether it supports the options and the control protocol of the Open vSwitch daemons."""
+    has_monitor: bool = True
+    """Whether such a daemon restarts itself after a crash."""
     if_hung: Rule = HUNG
     launcher: tuple[str, ...] = ()
     """For other daemons: a command that detaches `argv` and writes the pid file, if the daemon cannot."""
@@ -89,7 +91,7 @@ class DaemonSpec:
             *self.argv,
             "--no-chdir",
             "--detach",
-            "--monitor",
+            *(("--monitor",) if self.has_monitor else ()),
             f"--pidfile={self.pidfile}",
             f"--log-file={self.log}",
             "-vconsole:emer",

@@ -196,7 +196,7 @@ class DaemonSupervisor:
     async def _let_monitor_restart(self, dead: Running) -> None:
         """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""
         monitor = daemon.process_of(dead.parent)
-        if monitor is None or dead.parent <= 1:
+        if monitor is None or dead.parent <= 1 or not self.spec.has_monitor:
             return
         async for _ in async_attempts(MONITOR_TIMEOUT_S, 0.02, strict=True):
             if daemon.find(self.spec) is not None:

@@ -13,7 +13,6 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from ovenbird.central.active_backup.promotion import FORMER_KEPT
 from ovenbird.central.databases.archives import read_archive_record
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.layout import Layout
@@ -23,7 +22,7 @@ from ovenbird_lab.drill.run.contents import MemberContent, wait_until_equal
 from ovenbird_lab.drill.run.final import nb_writes
 from ovenbird_lab.drill.soak import checks
 from ovenbird_lab.drill.soak.checks import Change, Violation
-from ovenbird_lab.drill.soak.shapes import hosts_with
+from ovenbird_lab.drill.soak.shapes import PAIR, hosts_with
 from ovenbird_lab.drill.soak.site import Site
 
 EQUAL_S = 30.0
@@ -119,15 +118,15 @@ class Inspection:
             if "Traceback (most recent call last)" in line or "Fatal Python error" in line:
                 last = line.rstrip('"}').rstrip("+- ").removesuffix("\\n").rpartition("\\n")[2]  # groups end in a ruler
                 yield Violation(checks.CRASH, f"the agent on {host} logged a traceback: {last[-300:]}")
-            elif FORMER_KEPT in line and (event := json.loads(line))["changes_lost"] != 0:
-                self._site.timeline.show(f"{host} reports changes that a failover has lost")
-                if self._site.may_fail_over and host in self._site.hosts:
-                    self._site.give_up_data(host, datetime.fromisoformat(event["at"]).timestamp())
             elif f'"event": "{CHANGES_LOST}"' in line:
                 self._note_loss(host, json.loads(line))
 
     def _note_loss(self, host: str, event: Mapping[str, Any]) -> None:
         self._site.timeline.show(f"{host} reports: {event['text']}")
+        if self._site.shape == PAIR:  # a partition of two hosts without a witness is a split brain
+            if self._site.may_fail_over and host in self._site.hosts:
+                self._site.give_up_data(host, datetime.fromisoformat(event["at"]).timestamp())
+            return
         revisions = event["revisions"].items() if event["is_recorded"] else ()  # or the status has no warning
         named = {(int(revision), name.removeprefix("Port/")) for revision, names in revisions for name in names}
         self._site.loss = replace(self._site.loss, named=self._site.loss.named | named)

@@ -19,7 +19,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import CallError, ConnectionLost, OvsdbError, UnixctlError, parse_remote, unixctl
 from ovenbird.ovsdb.connection import Connection
-from ovenbird.plan.pacemaker.promotion import read_term
+from ovenbird.plan.pacemaker.record import read_term
 from ovenbird.process.atomic_file import read_or_empty
 from ovenbird.process.waiting import wait_event
 

@@ -339,7 +339,7 @@ class Southbound:
         if self._is_after_outage and self._relayed.connected and not _is_reconnecting(self._relay.spec):
             self._is_after_outage = False
         member, server = (self._members.remote, self._members.server) if self._members is not None else (None, None)
-        is_raft = server is not None and server.cid is not None
+        is_raft = server is not None and server.model == "clustered"
         seen = SouthboundState(
             path=self._path,
             members=members,

@@ -117,6 +117,11 @@ def _promotion_hint(observer: str, blocker: PromotionBlocker | None) -> str:
     why = blocker.why
     if blocker.is_active_undeclared:
         return f"On {observer}, run `ovenbird host reset --force` and `ovenbird join TOKEN` if this persists: {why}"
+    if blocker.is_damaged:
+        return (
+            f"{observer} cannot be promoted: {why}. Start a standby that was in sync. Without one, run `ovenbird db "
+            f"recover` on the host with the best copy: see `ovenbird docs database-ha#damaged-files`"
+        )
     if blocker.newer_hosts:
         without = " ".join(f"--without {host}" for host in blocker.newer_hosts)
         return (

@@ -228,5 +228,5 @@ def flapping_warnings(
 
 
 def _frequent(happened: Iterable[Occurrence], now_s: float) -> list[tuple[str, int]]:
-    lately = Counter(name for at_ms, name in happened if at_ms > 1000 * (now_s - WINDOW_S))
+    lately = Counter(name for at_ms, name in happened if abs(now_s - at_ms / 1000) < WINDOW_S)
     return [(name, times) for name, times in sorted(lately.items()) if times >= THRESHOLD]

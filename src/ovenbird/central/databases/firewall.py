@@ -18,9 +18,9 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Network, collapse_addresses, ip_address
+from typing import Protocol
 
 from ovenbird.central.clients import KnownClients
-from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
@@ -43,6 +43,16 @@ _REMOTE = re.compile(r"\w+:\[?(.+?)\]?:\d+")
 _log = logging.getLogger(__name__)
 
 
+class RaftMember(Protocol):
+    """A Raft member on this host."""
+
+    counted: frozenset[str]
+    """The Raft addresses of all members, from its latest status."""
+
+    async def status(self) -> object:
+        """Query the server. Raises `OvsdbError` or `OSError`."""
+
+
 async def open_ports() -> None:
     """Remove the firewall rules, so that other software can use the ports."""
     with suppress(OvenbirdError):
@@ -52,7 +62,7 @@ async def open_ports() -> None:
 class PortFilter:
     """The database firewall of one central host."""
 
-    def __init__(self, cluster: Cluster, members: Mapping[Database, Member], layout: Layout) -> None:
+    def __init__(self, cluster: Cluster, members: Mapping[Database, RaftMember], layout: Layout) -> None:
         self.trouble = ""
         """The error that left the ports open, or "" if they are closed or do not have to be yet."""
         self.marks: Mapping[str, str] = {}
@@ -116,7 +126,7 @@ class PortFilter:
         return frozenset(remote[1] for remote in remotes if remote)
 
 
-async def _read_members(member: Member) -> None:
+async def _read_members(member: RaftMember) -> None:
     with suppress(OvsdbError, OSError):  # its server is not running
         await member.status()
 

@@ -1,4 +1,4 @@
-"""The lineage of a Raft member: which leader wrote which of its committed entries (ADR 0040). Pure.
+"""The lineage of a copy of a database: in which term each of its committed changes was made (ADR 0040). Pure.
 
 A lineage has one span per term, so it stays small however large the database is. It says nothing about entries that
 are missing or not committed, so a member that lags, or an old report, can never look different.
@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from enum import Enum
 from typing import NamedTuple
 
 MAX_SPANS = 50
 """Bounds the host report. A member that has missed more elections cannot be compared."""
+EID_DIGITS = 8
 MIN_VOTERS = 3
 """In a smaller cluster, every member has every committed entry, so one that has forgotten some cannot be elected."""
 _SPAN = re.compile(r"(\d{1,20}):(\d{1,20})-(\d{1,20}):([0-9a-f]*)", re.ASCII)
@@ -24,7 +26,10 @@ class Span(NamedTuple):
     first: int
     last: int
     eid: str = ""
-    """Prefix of the ID of the term's first transaction, if known. Members that forget can use a term twice."""
+    """Prefix of the term's random ID, if known. A host that forgets can use a term's number twice.
+
+    With Raft, it is the ID of the term's first transaction.
+    """
 
 
 Lineage = tuple[Span, ...]
@@ -79,6 +84,31 @@ def _conflict(one: Span, other: Span) -> Iterator[int]:
             yield older.first
     elif older.last >= newer.first:  # terms never decrease along one log
         yield newer.first
+
+
+class Order(Enum):
+    """How one copy relates to another."""
+
+    EQUAL = "equal"
+    BEHIND = "behind"
+    AHEAD = "ahead"
+    DIVERGED = "diverged"
+
+
+def compare(one: Lineage, other: Lineage) -> Order:
+    """Return how the first of two copies relates to the second."""
+    if first_difference(one, other):
+        return Order.DIVERGED
+    difference = last_index(one) - last_index(other)
+    return Order.AHEAD if difference > 0 else Order.BEHIND if difference else Order.EQUAL
+
+
+def is_newer(one: Lineage, other: Lineage) -> bool:
+    """Whether a copy is preferred to another. Of two that have diverged, the later term wins, as in an election."""
+    order = compare(one, other)
+    if order is Order.DIVERGED:
+        return (one[-1].term, one[-1].last) > (other[-1].term, other[-1].last)
+    return order is Order.AHEAD
 
 
 def is_comparable(own: Lineage, leader: Lineage, term: int) -> bool:

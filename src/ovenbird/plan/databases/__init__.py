@@ -1,0 +1,1 @@
+"""What both database modes share: the lineage of a copy, and the terms of active-backup databases. Pure."""
