@@ -18,7 +18,7 @@ from pathlib import Path
 
 from ovenbird.plan.databases import terms
 from ovenbird.plan.databases.lineage import Lineage
-from ovenbird.plan.databases.terms import Copy, NbPosition, Safety, StoredTerm
+from ovenbird.plan.databases.terms import Confirmation, Copy, NbPosition, Safety, StoredTerm
 from ovenbird.plan.pacemaker import promotion
 from ovenbird.plan.pacemaker.promotion import Archive, Bar, Follow, Hold, ListStandbys, Memory, Patience, PromotionState
 from ovenbird.plan.pacemaker.record import ReplicaStatus, Term
@@ -27,7 +27,8 @@ AGENT = Path(__file__).parents[3] / "packaging/ocf-databases"
 PATIENCE = Patience(stalled=2, excluded=2, settled=3)
 SETTLED = 9
 """Rounds after which nothing changes any more."""
-FAULTS = ("power", "partition", "cut_replication", "freeze", "stop_agent", "damage", "revert_far", "revert_near")
+FAULTS = ("power", "partition", "cut_replication", "freeze", "stop_agent", "crash", "damage", "damage_late")
+FAULTS += ("revert_far", "revert_near")
 """Each happens to one host. The first five are undone by a repetition."""
 EVENTS = ("switch_over", "blackout")
 Step = tuple[str, str, int]
@@ -158,11 +159,22 @@ class Site:
         self.hosts[name].has_agent ^= True
         self.hosts[name].memory = Memory()
 
-    def damage(self, name: str) -> None:
-        """Crash a server whose file has a bad record near its beginning."""
+    def crash(self, name: str) -> None:
+        """Restart a server, which empties the ephemeral columns."""
         host = self.hosts[name]
-        self._lose(name, replace(self.snapshots["far"][name], record=host.disk.record, is_damaged=self.checks_files))
+        emptied = dict.fromkeys(host.disk.copy.confirmations, Confirmation(term="", position=0, listed=0, beat=0))
+        host.disk = replace(host.disk, copy=replace(host.disk.copy, confirmations=emptied))
         self._detach(host)
+
+    def damage(self, name: str, snapshot: str = "far") -> None:
+        """Crash a server whose file has a bad record near its beginning."""
+        record = self.hosts[name].disk.record
+        self._lose(name, replace(self.snapshots[snapshot][name], record=record, is_damaged=self.checks_files))
+        self.crash(name)
+
+    def damage_late(self, name: str) -> None:
+        """Crash a server whose file has a bad record in the first healthy term."""
+        self.damage(name, "near")
 
     def revert_far(self, name: str) -> None:
         """Revert a disk to when h1 was active alone, two terms earlier."""

@@ -19,8 +19,8 @@ ROUNDS = (0, 1, SETTLED)
     ("hosts", "has_witness", "depth", "rounds"),
     [
         pytest.param(2, True, 2, ROUNDS, id="witness"),
-        pytest.param(2, False, 2, ROUNDS, id="no-witness"),
-        pytest.param(3, True, 2, ROUNDS, id="three-hosts"),
+        pytest.param(2, False, 2, ROUNDS, id="no-witness", marks=pytest.mark.long),
+        pytest.param(3, True, 2, ROUNDS, id="three-hosts", marks=pytest.mark.long),
         pytest.param(2, True, 3, ROUNDS[1:], id="witness-three-faults", marks=pytest.mark.long),
     ],
 )

@@ -8,9 +8,13 @@ import pytest
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.plan.databases.lineage import Order, compare, read_lineage
-from ovenbird.plan.databases.terms import Copy, NbPosition, StoredTerm, fork
+from ovenbird.plan.databases.terms import Confirmation, Copy, NbPosition, StoredTerm, fork
 from ovenbird.plan.pacemaker.promotion import (
+    Archive,
+    Bar,
+    Follow,
     Hold,
+    ListStandbys,
     Memory,
     PromotionDecision,
     PromotionState,
@@ -203,3 +207,36 @@ def test_host_neither_follows_nor_replaces_an_active_host_that_its_configuration
     step = decide(seen)
     assert (step.actions, step.score, step.status.term) == ((), None, seen.record)
     assert step.why.startswith("h1 is active, but is not a central host")
+
+
+def active_with_standby(**changes) -> PromotionState:
+    """Return the state of an active host whose server has forgotten the confirmation of its standby."""
+    term = StoredTerm(id="7", number=7, host="h1", first=3, changes=1, standbys={"h2": 1})
+    copy = Copy(terms=(term,), confirmations={"h2": Confirmation(term="", position=0, listed=0, beat=0)})
+    seen = seen_by("h1", "7 h1 h1 h2", h2="in-sync 7 h1 h1 h2")
+    return replace(seen, **{"is_active": True, "is_serving": True, "copy": copy, **changes})
+
+
+def actions_within(checks: int, seen: PromotionState) -> set[object]:
+    memory, actions = Memory(), set()
+    for _ in range(checks):
+        step = decide_promotion(seen, memory)
+        memory, actions = step.memory, actions | set(step.actions)
+    return actions
+
+
+def test_standby_is_not_barred_for_a_fault_of_the_active_server():
+    assert actions_within(60, active_with_standby(is_serving=False)) == set()
+    assert actions_within(5, active_with_standby()) == set()
+    assert actions_within(12, active_with_standby()) == {Bar("h2", 7)}
+
+
+def test_changes_stop_waiting_for_a_lost_standby_in_maintenance_mode():
+    alone = active_with_standby(others={}, has_majority=False)
+    assert actions_within(12, alone) == {ListStandbys(frozenset())}
+    assert actions_within(60, replace(alone, has_lost_lease=True)) == set()
+
+
+def test_nb_is_archived_although_the_ovenbird_database_was_lost():
+    seen = replace(seen_by("h1", "7 h1 h1", h2="acts 8 h2 h2"), damaged=("ovenbird",))
+    assert decide(seen).actions == (Archive(), Follow(8, "h2"))

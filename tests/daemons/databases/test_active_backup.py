@@ -10,6 +10,7 @@ import signal
 import subprocess
 import time
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from tests.waiting import eventually, stays_true
 
 from ovenbird.agent.status.facts import gather_facts
 from ovenbird.central.active_backup.promotion import LEASE_S
+from ovenbird.central.active_backup.replica_file import condition
 from ovenbird.central.active_backup.server import NOT_IN_SYNC
 from ovenbird.central.active_backup.tier import ActiveBackupTier
 from ovenbird.central.backups.backups import Backups
@@ -592,6 +594,36 @@ async def test_hosts_resume_although_a_power_loss_has_torn_the_last_records(host
     await eventually(lambda: first.score() == 50, within_s=20)
     await is_examined(first)
     assert losses(caplog) == []
+
+
+async def test_bad_record_is_damage_if_it_has_all_data(tmp_path: Path) -> None:
+    file = tmp_path / "nb.db"
+    await run("ovsdb-tool", "create", str(file), str(SCHEMAS[Database.NB]))
+    assert not condition(file).is_damaged
+    await run("ovsdb-tool", "transact", str(file), '["OVN_Northbound", {"op": "insert", "table": "DNS", "row": {}}]')
+    await run("ovsdb-tool", "compact", str(file))
+    intact = file.read_bytes()
+    tear(file)
+    assert condition(file) == (len(intact), False)
+    file.write_bytes(intact[:-5] + b"?" + intact[-4:])
+    assert condition(file).is_damaged
+
+
+async def test_crashed_server_is_checked_during_a_pause_even_if_it_has_a_monitor(
+    hosts: list[Machine], monkeypatch
+) -> None:
+    """Version 0.2.0 started its servers with one."""
+    first, _ = hosts
+    await promote(first)
+    spec = first.tier.members[Database.NB].spec
+    await first.stop_agent()
+    await daemon.stop(spec)
+    monitored = await daemon.start(replace(spec, has_monitor=True))
+    first.boot()
+    await eventually(first.tier.members[Database.NB]._kept.up.is_set, within_s=10)
+    monkeypatch.setattr(repair_pause, "until_s", time.time() + 600)
+    os.kill(monitored.pid, signal.SIGSEGV)
+    await eventually(lambda: (now := daemon.find(spec)) and now.parent != monitored.parent, within_s=20)
 
 
 def tear(file: Path) -> None:

@@ -31,7 +31,10 @@ class Condition(NamedTuple):
     intact_bytes: int
     """How much of it a server reads."""
     is_damaged: bool
-    """Whether intact records follow a bad one, or the schema is bad."""
+    """Whether intact records follow a bad one, or one of the first two is bad.
+
+    These are the schema and, after a compaction, all data. They were synced before the file got its name.
+    """
 
 
 def frames(stream: BinaryIO) -> Iterator[tuple[int, Frame]]:
@@ -48,13 +51,14 @@ def frames(stream: BinaryIO) -> Iterator[tuple[int, Frame]]:
 
 def condition(file: Path) -> Condition:
     """Check all records of a file. Raises `OSError`."""
-    intact_bytes = 0
+    intact_bytes = count = 0
     with file.open("rb") as stream:
         for start, frame in frames(stream):
             if start != intact_bytes:
                 return Condition(intact_bytes, is_damaged=True)
-            intact_bytes = frame.end
-    return Condition(intact_bytes, is_damaged=not intact_bytes)
+            intact_bytes, count = frame.end, count + 1
+        has_rest = intact_bytes < os.fstat(stream.fileno()).st_size
+    return Condition(intact_bytes, is_damaged=not count or (count == 1 and has_rest))
 
 
 async def archive(layout: Layout, database: Database, why: str, terms: Sequence[StoredTerm] | None) -> Path:
@@ -66,6 +70,7 @@ async def archive(layout: Layout, database: Database, why: str, terms: Sequence[
     archived, copy = archive_name(file, why), file.with_suffix(".copy")
     await asyncio.to_thread(copy_atomically, file, copy)
     if terms is not None:
-        request_examination(layout, database, archived, Position(), terms=tuple(terms), is_disposable=why == FORMER)
+        is_disposable = why == FORMER and bool(terms)  # without terms, an examination cannot find every loss
+        request_examination(layout, database, archived, Position(), terms=tuple(terms), is_disposable=is_disposable)
     copy.rename(archived)
     return archived

@@ -227,7 +227,8 @@ class Store:
             raise Timeout(
                 f"the change may or may not have been applied: {why}",
                 code="outcome_unknown",
-                hint="check `ovenbird status`, and apply it again; objects that were already applied stay unchanged",
+                hint="check in `ovenbird status` that the standby and Pacemaker are running, and apply it again; "
+                "objects that were already applied stay unchanged",
             )
 
     def _declared_centrals(self) -> list[str]:

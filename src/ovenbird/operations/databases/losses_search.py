@@ -224,18 +224,21 @@ def _unreplicated_rows(entries: Sequence[_Entry], question: Question) -> LostCha
     selects = json.dumps([Database.NB.value, *({"op": "select", "table": table, "where": []} for table in tables)])
     with tempfile.TemporaryDirectory(prefix="ovenbird-archive-") as directory:
         copy = shutil.copyfile(question.archive, Path(directory, "nb.db"))
-        os.truncate(copy, condition(copy).intact_bytes)  # ovsdb-tool rejects a bad record
-        archived = _select("ovsdb-tool", "query", str(copy), selects) if copy.stat().st_size else {}
+        intact_bytes, is_damaged = condition(copy)
+        os.truncate(copy, intact_bytes)  # ovsdb-tool rejects a bad record
+        archived = {} if is_damaged else _select("ovsdb-tool", "query", str(copy), selects)
     current = _select(*question.query, selects)
 
     def is_lost(uuid: str, change: _RowChange) -> bool:
         if change.action == "deleted" or uuid not in current:
             return (change.action == "deleted") == (uuid in current)
+        if is_damaged:  # the row's last values are unknown
+            return change.action == "updated"
         before = archived.get(uuid, current[uuid])
         return any(before.get(column) != current[uuid].get(column) for column in change.columns)
 
     rows = tuple(str(change) for uuid, change in changes.items() if is_lost(uuid, change))
-    return LostChanges(rows=rows, is_partial=bool(rows and beats and not marks))
+    return LostChanges(rows=rows, is_partial=bool(rows) and (is_damaged or bool(beats and not marks)))
 
 
 def _key_of(entry: _Entry, table: str, key: str) -> str:

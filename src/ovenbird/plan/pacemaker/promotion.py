@@ -176,7 +176,8 @@ PATIENCE = Patience()
 def decide_promotion(seen: PromotionState, memory: Memory, patience: Patience = PATIENCE) -> PromotionDecision:
     """Return the decision for a host. `memory` is that of the previous decision."""
     peers = frozenset((host, seen.bars.get(host, 0)) for host in seen.others)
-    is_stable = seen.has_majority and not seen.has_lost_lease and peers == memory.peers
+    # Without a quorum, a host keeps its lease only in Pacemaker's maintenance mode, in which no other is promoted.
+    is_stable = (seen.has_majority or seen.is_active) and not seen.has_lost_lease and peers == memory.peers
     stable_checks = min(memory.stable_checks + 1, patience.settled) if is_stable else 0
     memory = replace(memory, peers=peers, stable_checks=stable_checks)
     decision = _while_active(seen, memory, patience) if seen.is_active else _while_standby(seen, memory, patience)
@@ -235,7 +236,7 @@ def _while_standby(seen: PromotionState, memory: Memory, patience: Patience) -> 
 
     actions: tuple[Action, ...] = ()
     if source and not is_following and seen.copy is not None:
-        actions = (*([Archive()] if seen.copy.position else []), Follow(record.number, source))
+        actions = (*([Archive()] if seen.copy.position or seen.damaged else []), Follow(record.number, source))
     elif not source and (active or not seen.is_receiving):
         actions = (Hold(),)
     if is_barred and blocker is None:  # the host that barred it has lost its data
@@ -332,9 +333,9 @@ def _while_active(seen: PromotionState, memory: Memory, patience: Patience) -> P
         earlier, memory = memory, replace(memory, beats=dict(_beats(seen, term, memory, patience)))
         listed = _standbys(seen, term, earlier, memory, patience)
         record = _with_successors(seen, listed, is_settled=memory.stable_checks >= patience.settled)
-        actions = tuple(_bars(seen, term, memory, patience))
-        if listed != term.standbys.keys() and seen.is_serving:
-            actions = (*actions, ListStandbys(listed))
+        if seen.is_serving:  # otherwise no standby can keep up, and one of them may have to take over
+            relisted = [ListStandbys(listed)] if listed != term.standbys.keys() else []
+            actions = (*_bars(seen, term, memory, patience), *relisted)
     # A host that thaws still has its score. With a tie, Pacemaker could demote the host that has replaced it.
     score = ACTIVE_SCORE + record.number
     return PromotionDecision(status=replace(status, term=record), actions=actions, score=score, memory=memory)
@@ -384,9 +385,11 @@ def _bars(seen: PromotionState, term: StoredTerm, memory: Memory, patience: Pati
     """Bar every host, unless its replica keeps up and has the change that listed it."""
     assert seen.copy is not None
     for host in sorted(seen.others):
-        confirmed = seen.copy.confirmations.get(host)
+        confirmed, is_stalled = seen.copy.confirmations.get(host), memory.beats[host][1] >= patience.stalled
+        if confirmed is not None and not confirmed.term and host in term.standbys and not is_stalled:
+            continue  # a server forgets the confirmations when it restarts
         is_listed = confirmed is not None and (confirmed.term, confirmed.listed) == (term.id, term.standbys.get(host))
-        number = 0 if is_listed and memory.beats[host][1] < patience.stalled else term.number
+        number = 0 if is_listed and not is_stalled else term.number
         if seen.bars.get(host, 0) != number:
             yield Bar(host, number)
 

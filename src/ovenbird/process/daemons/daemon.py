@@ -131,6 +131,14 @@ def matches_spec(spec: DaemonSpec, running: Running) -> bool:
     return tuple(words[: len(spec.argv)]) == spec.argv
 
 
+def is_monitor(spec: DaemonSpec, parent: Running) -> bool:
+    """Whether the parent of a daemon is its monitor, and not a process that collects orphans."""
+    try:
+        return read_small_file(f"/proc/{parent.pid}/cmdline").startswith(spec.program)
+    except OSError:
+        return False
+
+
 def is_outdated(pid: int) -> bool:
     """Whether the process's executable has been replaced on disk since it started (proc(5), /proc/pid/exe)."""
     try:

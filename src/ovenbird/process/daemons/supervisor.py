@@ -116,7 +116,9 @@ class DaemonSupervisor:
             async with self._starting:
                 await self._let_monitor_restart(running)
             # A restart that the agent has begun is completed, even if a pause has started since.
-            while repair_pause.is_active and not is_intended and daemon.find(self.spec) is None:
+            # A crash leaves the pid file. A monitor would undo it during a pause too.
+            is_due = is_intended or (not self.spec.has_monitor and self.spec.pidfile.exists())
+            while repair_pause.is_active and not is_due and daemon.find(self.spec) is None:
                 withheld[self.spec.name] = _PAUSED
                 await asyncio.sleep(PAUSED_POLL_S)
 
@@ -196,10 +198,13 @@ class DaemonSupervisor:
     async def _let_monitor_restart(self, dead: Running) -> None:
         """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""
         monitor = daemon.process_of(dead.parent)
-        if monitor is None or dead.parent <= 1 or not self.spec.has_monitor:
+        if monitor is None or dead.parent <= 1 or not (self.spec.has_monitor or daemon.is_monitor(self.spec, monitor)):
             return
         async for _ in async_attempts(MONITOR_TIMEOUT_S, 0.02, strict=True):
             if daemon.find(self.spec) is not None:
+                if not self.spec.has_monitor:  # it was adopted with one, but must not skip `before_start`
+                    with suppress(Timeout):
+                        await daemon.kill(self.spec)
                 return
             now = daemon.process_of(dead.parent)
             if now is None or now.started != monitor.started:
