@@ -1,4 +1,5 @@
 # A static configuration for a cluster of seven hosts. Install the same file as /etc/ovenbird/cluster.yaml on each.
+# It has no `tls`, so each host also needs the file /etc/ovenbird/allow-plain-tcp.
 name: example
 
 # Geneve tunnels add 58 bytes to every packet, so networks get an MTU of underlay_mtu - 58.

@@ -2,7 +2,7 @@
 #
 #   ovenbird apply -f examples/internal-load-balancer.yaml --wait
 #
-# The workloads behind the router reach it at 10.20.1.100:5432, and those in "data" also as db.data.internal.
+# The workloads behind the router reach it at 10.20.1.100:5432.
 # It works without gateways, so the router needs no external network.
 
 kind: Router
@@ -11,7 +11,7 @@ spec: {}
 ---
 kind: Network
 name: data
-spec: {cidr: 10.20.1.0/24, router: backend, dns: [10.20.1.1], domain: data.internal}
+spec: {cidr: 10.20.1.0/24, router: backend}
 ---
 kind: Network
 name: apps

@@ -94,7 +94,7 @@ _FEATURES = _files(
     " networks/external_networks networks/fragments networks/ipv6 networks/outgoing_nat networks/path_mtu"
     " networks/routed_prefixes status/connectivity status/trace workloads/conntrack workloads/guests"
     " workloads/load_balancer_targets workloads/migration workloads/ports workloads/qos workloads/rule_protocols"
-    " workloads/security_groups workloads/virtual_ips",
+    " workloads/implicit_rules workloads/security_groups workloads/virtual_ips",
 )
 _CLUSTER = _files(
     "lab/cluster",

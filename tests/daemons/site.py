@@ -42,6 +42,7 @@ class Site:
             etc = self.layout(host.name).cluster_file.parent
             etc.mkdir(parents=True)
             (etc / "cluster.yaml").write_text(render_cluster(cluster))
+            (etc / "allow-plain-tcp").touch()
             if host.name in permitted:
                 (etc / "bootstrap").touch()
         self._power_on()

@@ -50,6 +50,7 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     try:
         for machine in made.all:
             machine.write("/etc/ovenbird/cluster.yaml", cluster_file(made))
+            machine.write("/etc/ovenbird/allow-plain-tcp", "")
             machine.write("/etc/ovenbird/managed", "")  # as after an installation on a system without OVN
         made.all[0].write("/etc/ovenbird/bootstrap", "")
         made.boot()

@@ -44,7 +44,13 @@ def test_existing_ovn_keeps_running_until_its_networks_are_deleted(host: Machine
     assert is_active(host, "ovn-northd")
     assert f"{DATABASE} contains the networks of another OVN" in host.run("ovenbird", "init").stderr
     cluster_file = f"{{name: one, hosts: [{{name: h1, address: {host.address}, roles: [central]}}]}}"
-    host.do("sh", "-c", 'echo "$1" > /etc/ovenbird/cluster.yaml; touch /etc/ovenbird/bootstrap', "sh", cluster_file)
+    host.do(
+        "sh",
+        "-c",
+        'echo "$1" > /etc/ovenbird/cluster.yaml; cd /etc/ovenbird; touch bootstrap allow-plain-tcp',
+        "sh",
+        cluster_file,
+    )
     assert not host.run("systemctl", "start", "ovenbird").ok
     assert f"another OVN in {DATABASE}" in host.do("journalctl", "--unit", "ovenbird", "--output", "cat")
     assert host.do("ovn-nbctl", "show").split()[-1] == "(somebodys)"
@@ -60,7 +66,13 @@ def test_cluster_file_does_not_take_over_a_raft_member(host: Machine) -> None:
     host.do("sh", "-ec", SERVERS, "sh", options, timeout_s=180)
     install(host, PACKAGE)
     cluster_file = f"{{name: one, hosts: [{{name: h1, address: {host.address}, roles: [central]}}]}}"
-    host.do("sh", "-c", 'echo "$1" > /etc/ovenbird/cluster.yaml; touch /etc/ovenbird/bootstrap', "sh", cluster_file)
+    host.do(
+        "sh",
+        "-c",
+        'echo "$1" > /etc/ovenbird/cluster.yaml; cd /etc/ovenbird; touch bootstrap allow-plain-tcp',
+        "sh",
+        cluster_file,
+    )
     assert not host.run("systemctl", "start", "ovenbird").ok
     assert "Raft member of another OVN" in host.do("journalctl", "--unit", "ovenbird", "--output", "cat")
     assert is_active(host, "ovn-ovsdb-server-nb")

@@ -94,7 +94,12 @@ class Trio:
         """Wait until the cluster is healthy and all pings succeed. With `since`, print how long that took."""
         began_s = time.monotonic()
 
-        eventually_sync(lambda: self.all[0].ask("status").get("verdict") == "healthy", within_s=HEALTHY_S, every_s=1)
+        first = self.all[0]
+        try:
+            eventually_sync(lambda: first.ask("status").get("verdict") == "healthy", within_s=HEALTHY_S, every_s=1)
+        except AssertionError as error:
+            error.add_note(first.run("ovenbird", "status").stdout)
+            raise
         eventually_sync(self.reaches_all, within_s=HEALTHY_S, every_s=1)
         if since:
             print(f"healthy {time.monotonic() - began_s:.0f} s after {since}")  # noqa: T201 - shown by -rP

@@ -103,3 +103,13 @@ def agent_lock(path: Path) -> Iterator[None]:
         yield
     finally:
         os.close(fd)
+
+
+def require_tls(cluster: Cluster, layout: Layout) -> None:
+    """Raise Refused if a cluster has no TLS, unless the operator has accepted that on this host."""
+    if not (cluster.tls or layout.plain_tcp_flag.exists()):
+        raise Refused(
+            f"cluster {cluster.name} has no 'tls', so anyone who reaches its databases could change everything",
+            code="no_tls",
+            hint=f"use `ovenbird init`, or set 'tls'. To accept that, run `touch {layout.plain_tcp_flag}` on each host",
+        )

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from ovenbird.agent.clients import agent_client
 from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.hosts.shutdown import Shutdown
-from ovenbird.agent.identity import check_address
+from ovenbird.agent.identity import check_address, require_tls
 from ovenbird.agent.status.hung_peers import HungPeers
 from ovenbird.agent.tasks.ipsec import IpsecTask
 from ovenbird.central.active_backup.management import watch_management
@@ -122,6 +122,7 @@ class Agent:
             if not self._cluster.declared:
                 raise
             return await self._wait_for_address(error, ended)
+        require_tls(self._cluster, self._layout)
         if await self._was_removed():
             return ExitReason.INSTALLATION_REMOVED
         logging.getLogger("ovenbird").addHandler(_early_records)
@@ -380,7 +381,7 @@ class Agent:
         from ovenbird.agent.tasks.chassis import drift_section, follow_changes, tunnel_section, workload_section
         from ovenbird.host.chassis.southbound.neighbors import learn_neighbors
 
-        self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis))
+        self._add("conntrack", partial(follow_changes, self._sb_client, self._layout, self.chassis, self._host))
         self._add("neighbors", partial(learn_neighbors, self._sb_client, self._layout, self.chassis, self._host))
         if Role.GATEWAY not in self._host.roles:
             from ovenbird.host.gateways.forwarding.planned_move import MoveRequests

@@ -44,6 +44,7 @@ from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.objects.kinds import Key
 from ovenbird.model.reports.facts import ActiveControllerReport
 from ovenbird.plan.election.leadership import Timers
+from ovenbird.plan.northbound.foreign_addresses import foreign_addresses
 
 
 class ControllerService:
@@ -66,7 +67,11 @@ class ControllerService:
         self.events = Events(node)
         self.nb = NbWatch(cluster, self.events, remotes=chosen.get(Database.NB))
         self.store = Store(
-            cluster, self.events, remotes=chosen.get(Database.OVENBIRD), capabilities=lambda: self.nb.capabilities
+            cluster,
+            self.events,
+            remotes=chosen.get(Database.OVENBIRD),
+            capabilities=lambda: self.nb.capabilities,
+            foreign=lambda: foreign_addresses(self.nb.index),
         )
         self.sb = SbWatch(cluster, self.events, remotes=chosen.get(Database.SB))
         timers = timers or Timers()

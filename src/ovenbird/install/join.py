@@ -7,6 +7,7 @@ running, and the command can be run again.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 from uuid import uuid4
@@ -15,7 +16,7 @@ from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.install.host_network import is_userspace
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import ESP_OVERHEAD_BYTES, KEY_FILES, Access, Cluster, Role
-from ovenbird.model.errors import Problem, Refused, UserError, older_hosts_error, preflight_error
+from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError, older_hosts_error, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.records.identity import as_uuid
@@ -28,6 +29,7 @@ from ovenbird.pki.key_files import (
     write_host,
     write_secret,
 )
+from ovenbird.plan.chassis.membership import check_source
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.system.addresses import ping
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid, store_cluster_uuid
@@ -50,6 +52,24 @@ def known_cluster(layout: Layout) -> Cluster | None:
             f"reading {layout.cached_cluster_file} requires root", hint="run the command with sudo"
         ) from None
     return replace(parse_cluster(text, str(layout.cached_cluster_file)).cluster, uuid=read_cluster_uuid(layout))
+
+
+def check_same_cluster(cluster: Cluster, client: JoinClient) -> None:
+    """Raise Refused if a token is for another cluster than this host's. Two clusters can have the same name."""
+    theirs = ""
+    with suppress(OvenbirdError):  # the token is outdated, or the cluster is down, and nothing will be replaced
+        theirs = client.cluster_uuid() if cluster.name == client.token.cluster else ""
+    if cluster.name != client.token.cluster or (theirs and cluster.uuid not in ("", theirs)):
+        which = f"another cluster called {cluster.name}" if theirs else f"cluster {client.token.cluster}"
+        raise Refused(
+            f"this host is in cluster {cluster.name}, but the token is for {which}; nothing was changed",
+            code="another_cluster",
+            hint=(
+                "first remove this host from its cluster with `ovenbird host remove`. If that cluster is gone or was "
+                "created by mistake, or this machine is a copy, run `systemctl stop ovenbird` and `ovenbird host reset "
+                "--force` here, which archives its databases"
+            ),
+        )
 
 
 def new_cluster_settings() -> dict[str, Any]:
@@ -97,6 +117,7 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
 def check_joinable(client: JoinClient, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
     """Raise UserError with every problem that would prevent this host from joining. Changes nothing."""
     greeting = client.verify_cluster()
+    check_source(host.name, host.address, str(greeting.get("caller", "")))
     has_peers = uses_tunnel_network(host, greeting)  # the MTU of the management network does not matter then
     problems = [
         *host_problems(host, layout, coming),

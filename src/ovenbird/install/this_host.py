@@ -184,17 +184,18 @@ def _was_uplink(link: str, physnet: str, bridge: str, layout: Layout) -> bool:
 def _address(
     links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem], taken: str, centrals: Iterable[str]
 ) -> str:
-    """Return this host's address: that of the default route's interface, or else its only one.
+    """Return the address from which this host reaches the central hosts.
 
-    Of several, it is the one from which the host reaches the central hosts.
+    The first host takes that of the default route's interface, or else its only one.
     """
+    sources = set(map(source_address_to, centrals))
+    own = [one for info in links.values() for one in _addresses(info) if one in sources and one != taken]
     default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {})) if one != taken]
     in_use = [info for info in links.values() if not _is_idle_bridge(info)]
     found = found or [one for info in in_use for one in _addresses(info) if one != taken]
     found = found or [taken] * bool(taken)
-    sources = set(map(source_address_to, centrals))
-    found = [candidate for candidate in found if candidate in sources] or found
+    found = own or found
     if len(found) == 1:
         return found[0]
     listed = ", ".join(found)

@@ -25,6 +25,16 @@ class Layout:
         return self.root / "etc/ovenbird/backup-command"
 
     @property
+    def backup_output(self) -> Path:
+        """The output of that program's last run, if it has failed. It may have credentials."""
+        return self.state_dir / "backup-command.out"
+
+    @property
+    def plain_tcp_flag(self) -> Path:
+        """The operator's consent to a cluster without TLS."""
+        return self.cluster_file.with_name("allow-plain-tcp")
+
+    @property
     def backup_exports(self) -> Path:
         """The results of that program."""
         return self.state_dir / "backup-exports.json"
@@ -112,6 +122,11 @@ class Layout:
     def plugged_guests(self) -> Path:
         """The guests that have been in br-int since the host booted, and are still running."""
         return self.root / "run/ovenbird/guests.json"
+
+    @property
+    def address_owners(self) -> Path:
+        """On a gateway: the port that had each address when the conntrack table was last checked."""
+        return self.root / "run/ovenbird/address-owners.json"
 
     @property
     def limited_zones(self) -> Path:

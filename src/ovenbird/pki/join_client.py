@@ -67,6 +67,12 @@ class JoinClient:
             )
         self._context = ssl.create_default_context(cadata=certificate)
 
+    def cluster_uuid(self) -> str:
+        """Return the UUID of the token's cluster, or "" if it has none yet."""
+        self.verify_cluster()
+        answer = self._request("POST", "/v1/membership", {"host": self.token.host, "is_leaving": True})
+        return str(answer.get("cluster_uuid", ""))
+
     def peers(self) -> list[Peer]:
         """Return the chassis that this host's tunnels must reach."""
         return [peer for each in self._ask_peers().get("peers", ()) if (peer := lenient_json.from_json(Peer, each))]

@@ -210,6 +210,8 @@ def write(disk: Path, name: str, spec: LabSpec) -> None:
     if name != OUTSIDE and not spec.declared:
         _write(etc / "ovenbird" / "node", f"{name}\n")
         _write(etc / "ovenbird" / "cluster.yaml", render_cluster(spec.cluster()))
+        if not spec.encrypted:  # only the lab's own nodes reach its network
+            _write(etc / "ovenbird" / "allow-plain-tcp", "")
 
 
 def issue_certificates(disks: Mapping[str, Path], spec: LabSpec) -> None:

@@ -48,10 +48,10 @@ def ask(base: Inventory, text: str, revision: int = 7, here: Capabilities = BASE
     )
 
 
-def applied(*texts: str) -> Inventory:
+def applied(*texts: str, here: Capabilities = BASELINE) -> Inventory:
     inventory = Inventory()
     for revision, text in enumerate(texts, start=1):
-        for change in ask(inventory, text, revision).changes:
+        for change in ask(inventory, text, revision, here=here).changes:
             assert change.new
             inventory.put(change.new)
     return inventory

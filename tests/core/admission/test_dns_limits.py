@@ -1,10 +1,11 @@
-"""Warnings about internal DNS: each only for the OVN versions and the networks that it applies to."""
+"""The limits of internal DNS: each only for the OVN versions and the networks that it applies to."""
 
 from __future__ import annotations
 
 import pytest
 from tests.core.admission.admission_support import BASE, applied, ask
 
+from ovenbird.model.errors import UserError
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
@@ -36,15 +37,22 @@ def port(name: str) -> str:
     ],
 )
 def test_apply_and_check_name_the_same_limits(fields: tuple[str, ...], version: Capabilities, rules: set[str]) -> None:
-    stored = list(stored_concerns(Site(view=applied(BASE, GROUP, network(*fields)), capabilities=version)))
+    stored = list(stored_concerns(Site(view=applied(BASE, GROUP, network(*fields), here=NEW), capabilities=version)))
     assert {each.rule for each in stored} == rules
+    if "dns.source_port" in rules:
+        with pytest.raises(UserError) as refused:
+            ask(applied(BASE, GROUP), network(*fields), here=version)
+        assert [each.message for each in refused.value.problems] == [stored[-1].message]
+        return
     warnings = ask(applied(BASE, GROUP), network(*fields), here=version).warnings
     assert [each.message for each in warnings] == [each.message for each in stored]
 
 
-def test_source_port_warning_comes_once_whether_the_domain_or_the_group_is_first() -> None:
+def test_new_leak_is_refused_once_whether_the_domain_or_the_group_is_first() -> None:
     named, plain = network(DOMAIN, ROUTED), network(ROUTED)
     for before, change in (((plain, port("a")), named), ((named,), f"{port('a')}\n---\n{port('b')}")):
-        (warning,) = ask(applied(BASE, GROUP, *before), change, here=BETWEEN).warnings
-        assert "port 53" in warning.message
-    assert not ask(applied(BASE, GROUP, named, port("a")), port("b"), here=BETWEEN).warnings
+        with pytest.raises(UserError) as refused:
+            ask(applied(BASE, GROUP, *before), change, here=BETWEEN)
+        (problem,) = refused.value.problems
+        assert "port 53" in problem.message
+    assert not ask(applied(BASE, GROUP, named, port("a"), here=NEW), port("b"), here=BETWEEN).warnings

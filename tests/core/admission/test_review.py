@@ -7,6 +7,7 @@ from tests.core.admission.admission_support import BASE, applied, ask
 from tests.core.admission.empty_lists_support import PING, group, network, port
 
 from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
 from ovenbird.plan.objects.inventory import Inventory
 
 DOMAIN = "domain: zone.example, dns: [192.0.2.53]"
@@ -37,7 +38,7 @@ def test_one_change_does_not_read_the_other_ports(change: str) -> None:
     grouped = (port("security_groups: [g]", name=f"b{at}") for at in range(20))
     base = CountingInventory(applied(BASE, group("in: [{from_groups: [g]}]"), network(DOMAIN), *plain, *grouped))
     base.read = set()
-    assert ask(base, change).effective
+    assert ask(base, change, here=Capabilities(NB_SCHEMAS["25.03"])).effective
     assert base.read <= {"p"}
 
 

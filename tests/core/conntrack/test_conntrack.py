@@ -8,6 +8,7 @@ import time
 import pytest
 
 from ovenbird.host.conntrack.table import sweep_when_due
+from ovenbird.plan.conntrack import addresses
 from ovenbird.plan.conntrack.entries import Ends, Entry, parse_entries
 from ovenbird.plan.conntrack.nat import InForce, Translations, rule_of, with_companions
 from ovenbird.plan.conntrack.security_groups import is_untracked, local_port, probes_of
@@ -172,3 +173,19 @@ def test_missing_flows_do_not_count_as_an_untracked_network():
     assert is_untracked("Datapath actions: 5\n")
     assert not is_untracked("Datapath actions: drop\n")
     assert not is_untracked("Datapath actions: ct,recirc(0x1)\n")
+
+
+def test_address_is_released_when_it_loses_or_changes_its_port() -> None:
+    def binding(name: str, switch: str, owner: str, mac: str = "router") -> dict[str, object]:
+        return {"logical_port": name, "datapath": switch, "mac": {mac}, "external_ids": {"ovenbird-owner": owner}}
+
+    def owners(**ports: str) -> addresses.Owners:
+        peers = [binding(f"{name}_to_{router}", name, f"Network/{name}") for name, router in (("a", "r1"), ("b", "r2"))]
+        rows = [binding(name, switch, f"Port/{name}", "0a:00:00:00:00:01 10.0.0.2") for name, switch in ports.items()]
+        return addresses.owners_of(peers + rows)
+
+    before, routers = owners(old="a", twin="b"), {"r1", "r2"}
+    assert addresses.released(before, before, routers) == set()
+    for now in (owners(twin="b"), owners(new="a", twin="b")):
+        assert addresses.released(before, now, routers) == {("r1", "10.0.0.2")}
+    assert addresses.released(before, {}, ()) == set(), "SB is being rebuilt"

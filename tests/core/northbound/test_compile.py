@@ -73,10 +73,10 @@ def test_external_network_with_and_without_vlan():
 def test_network_without_router_has_dhcp_without_router_option():
     alone = declared("alone", Network(cidr="10.0.0.0/24"))
     rows = rows_of(alone, key=alone.key)
-    assert tables(rows) == ["Logical_Switch", "DHCP_Options"]
+    assert tables(rows) == ["Logical_Switch", "DHCP_Options", "Logical_Switch_Port", "Port_Group", "ACL", "ACL"]
     options = rows[1].columns["options"]
     assert "router" not in options
-    assert options["server_id"] == "10.0.0.1"
+    assert (options["server_id"], options["classless_static_route"]) == ("169.254.26.26", "{169.254.26.26/32,0.0.0.0}")
     assert options["mtu"] == "1442"
 
 
@@ -135,7 +135,7 @@ def test_external_port_is_a_distributed_gateway_port():
 
 def test_no_gateway_port_without_gateways():
     rows = rows_of(*SAMPLE, key=R1.key, context=replace(CONTEXT, placement=Placement()))
-    assert tables(rows) == ["Load_Balancer_Group", "Logical_Router", *COPP]
+    assert tables(rows) == ["Load_Balancer_Group", "Logical_Router", "Logical_Router_Policy", *COPP]
 
 
 def test_declared_default_route_replaces_the_implied_one():

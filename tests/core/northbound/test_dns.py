@@ -61,17 +61,20 @@ def test_network_with_a_domain_stays_stateless_and_filters_only_while_a_port_has
 
     nb, group = NbMemory(), declared("web", SecurityGroup())
     assert filtered(named()) == [0]
-    assert {row["action"] for row in nb.rows["ACL"].values()} == {"drop"}
+    assert not any(group["ports"] for group in nb.rows["Port_Group"].values())
     assert filtered((*named(security_groups=("web",)), group)) == [2]
     assert filtered((*named(security_groups=("web",), domain=None), group)) == []
-    assert not nb.rows["Logical_Router_Policy"]
+    assert not any("53" in row["match"] for row in nb.rows["Logical_Router_Policy"].values())
 
 
 def test_upgrade_of_ovn_moves_the_mark_from_queries_to_responses() -> None:
     nb, objects = NbMemory(), Inventory(named())
     for version, policies, qos_rules in (("7.0.0", ["allow", "drop"], 0), (NB_SCHEMAS["24.03"], ["drop"], 1)):
         nb.execute(audit(objects, replace(CONTEXT, capabilities=Capabilities(version)), nb.index))
-        assert sorted(row["action"] for row in nb.rows["Logical_Router_Policy"].values()) == policies
+        assert (
+            sorted(row["action"] for row in nb.rows["Logical_Router_Policy"].values() if "53" in row["match"])
+            == policies
+        )
         assert len(nb.rows["QoS"]) == qos_rules
 
 

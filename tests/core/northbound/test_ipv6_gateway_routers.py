@@ -99,7 +99,7 @@ def test_each_active_gateway_router_has_and_announces_its_own_snat_address() -> 
     announced = [named(found, f"public_to_{name}_gw").columns["external_ids"][ANNOUNCED6] for name in ("r1_1", "r1_2")]
     assert announced[0].split()[1] == "2001:db8::9" and announced[1].split()[1] == other
     # Replies use the gateway router that has the floating IP, because the port's traffic is pinned to it.
-    pins = {row.columns["match"]: row.columns["nexthops"] for row in found if row.table == "Logical_Router_Policy"}
+    pins = {row.columns["match"]: row.columns["nexthops"] for row in found if "nexthops" in row.columns}
     for floating, inside in (
         ("2001:db8::101", VM1_ADDRESS),
         ("2001:db8::102", VM2_ADDRESS),
@@ -117,7 +117,7 @@ def test_load_balancer_and_its_replies_use_the_first_gateway_router() -> None:
     found = all_rows(objects)
     announced = [named(found, f"public_to_{name}_gw").columns["external_ids"][ANNOUNCED6] for name in ("r1_1", "r1_2")]
     assert [VIP6 in text.split() for text in announced] == [True, False]
-    pins = {row.columns["match"]: row.columns["nexthops"] for row in found if row.table == "Logical_Router_Policy"}
+    pins = {row.columns["match"]: row.columns["nexthops"] for row in found if "nexthops" in row.columns}
     assert pins[f"ip6.src == {VM2_ADDRESS}"] == {"fd6f:7665:6e62:40::2"}
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
+from tests.core.admission.admission_support import BASE, applied
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, SAMPLE, VM1, VM2, declared
 
@@ -13,13 +15,14 @@ from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.security_groups import rules_by_acl
 from ovenbird.plan.objects.inventory import Inventory
-from ovenbird.plan.objects.names import port_group
+from ovenbird.plan.objects.names import dhcp_group, port_group
 from ovenbird.plan.objects.rows import ConflictKind, Insert, Mutate, Plan, row_uuid
 from ovenbird.plan.trace.rules import describe_rules
 
 FOREIGN = "00000000-0000-0000-0000-000000000001"
 ANYTHING_OUT = ("from-lport", 1000, "inport == @sg_web_1 && ip", "allow-related")
 NOTHING_ELSE_IN = ("to-lport", 1001, "outport == @sg_web_1 && ip", "drop")
+NO_FORGED_PROBE = ("from-lport", 3000, "eth.src == $svc_monitor_mac", "drop")
 
 
 def group(name: str, **rules: list[dict[str, object]]) -> Declared:
@@ -65,18 +68,20 @@ def acls(item: Declared) -> set[tuple[str, int, str, str]]:
 )
 def test_match_for_each_type_of_rule(rule: dict[str, object], matches: list[str]) -> None:
     allowed = {("to-lport", 1002, f"outport == @sg_web_1 && {match}", "allow-related") for match in matches}
-    assert acls(group("web-1", **{"in": [rule]})) == {ANYTHING_OUT, NOTHING_ELSE_IN, *allowed}
+    assert acls(group("web-1", **{"in": [rule]})) == {ANYTHING_OUT, NOTHING_ELSE_IN, NO_FORGED_PROBE, *allowed}
 
 
 def test_egress_rules_drop_everything_else_except_dhcp() -> None:
     found = acls(group("web-1", out=[{"protocol": "tcp", "to": ["10.0.0.0/8"]}]))
     before_balancing = "((reg1 == 10.0.0.0/8 && reg4 == 0) || (reg4 == 10.0.0.0/8 && reg1 == 0))"
+    broadcast, multicast = "eth.bcast && ip4.dst == 255.255.255.255", "eth.mcast && ip6.dst == ff02::1:2"
     outward = {(priority, match, action) for direction, priority, match, action in found if direction == "from-lport"}
     assert found - {NOTHING_ELSE_IN} == {("from-lport", *each) for each in outward}
     assert outward == {
         (1001, "inport == @sg_web_1 && ip", "drop"),
-        (1002, "inport == @sg_web_1 && udp.src == 68 && udp.dst == 67", "allow-related"),
-        (1002, "inport == @sg_web_1 && ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547", "allow-related"),
+        NO_FORGED_PROBE[1:],
+        (1002, f"inport == @sg_web_1 && {broadcast} && udp.src == 68 && udp.dst == 67", "allow-related"),
+        (1002, f"inport == @sg_web_1 && {multicast} && udp.src == 546 && udp.dst == 547", "allow-related"),
         (1002, "inport == @sg_web_1 && ip4.dst == 10.0.0.0/8 && tcp", "allow-related"),
         (1002, f"inport == @sg_web_1 && ct_mark.natted == 1 && tcp && ip4 && {before_balancing}", "allow-related"),
     }
@@ -98,11 +103,12 @@ def members(nb: NbMemory, uuid: str = port_group("web-1")) -> set[str]:
     return {nb.rows["Logical_Switch_Port"][port]["name"] for port in nb.rows["Port_Group"][uuid]["ports"]}
 
 
-def test_new_port_is_one_insert_and_a_group_mutation(nb: NbMemory) -> None:
+def test_new_port_is_one_insert_and_a_mutation_of_its_group_and_of_the_dhcp_clients(nb: NbMemory) -> None:
     port = declared("vm3", Port(network="blue"), address="192.168.1.13", mac="0a:00:00:00:00:13")
     plan = plan_for(nb, *OBJECTS, port, owners=[port.key])
     assert [(type(step), step.table) for step in plan.steps] == [
         (Insert, "Logical_Switch_Port"),
+        (Mutate, "Port_Group"),
         (Mutate, "Port_Group"),
         (Mutate, "Logical_Switch"),
     ]
@@ -112,10 +118,11 @@ def test_new_port_is_one_insert_and_a_group_mutation(nb: NbMemory) -> None:
 
 def test_groups_of_a_port_override_those_of_its_network(nb: NbMemory) -> None:
     own = replace(VM1, spec=VM1.spec.model_copy(update={"security_groups": ()}))
-    (step,) = plan_for(nb, *(own if item is VM1 else item for item in OBJECTS), owners=[VM1.key]).steps
-    assert step == Mutate(
-        "Port_Group", port_group("web-1"), "ports", delete=frozenset({vm1()}), reason="add 0, remove 1"
-    )
+    steps = plan_for(nb, *(own if item is VM1 else item for item in OBJECTS), owners=[VM1.key]).steps
+    assert set(steps) == {
+        Mutate("Port_Group", uuid, "ports", delete=frozenset({vm1()}), reason="add 0, remove 1")
+        for uuid in (port_group("web-1"), dhcp_group("blue"))
+    }
 
 
 def vm1() -> str:
@@ -175,8 +182,47 @@ def test_rule_acls_have_labels_and_built_in_acls_do_not() -> None:
     rules = {"in": [{"protocol": "tcp"}, {"from": ["10.0.0.0/8", "fe80::/10"]}, {"protocol": "tcp"}], "out": [{}]}
     item = declared("web-1", SecurityGroup.model_validate(rules))
     rows = {row.uuid: row.columns for row in compile_object(item.key, Inventory([item]), CONTEXT) if row.table == "ACL"}
-    found = rules_by_acl(item, item.spec)
+    found = rules_by_acl(item, item.spec, Inventory([item]))
     assert sorted(found.values()) == ["in 1", "in 2", "in 2", "in dropped", "out 1", "out dropped"]
-    assert {uuid for uuid in rows if "udp.src" in rows[uuid]["match"]} == rows.keys() - found.keys()
+    assert {
+        uuid for uuid in rows if re.search("udp.src|svc_monitor", rows[uuid]["match"])
+    } == rows.keys() - found.keys()
     assert {rows[uuid]["action"] for uuid, rule in found.items() if rule.endswith("dropped")} == {"drop"}
     assert set(found.values()) < {name for name, _ in describe_rules(item.spec)}
+
+
+SHARED = """
+{kind: SecurityGroup, name: web, spec: {in: none}}
+---
+{kind: SecurityGroup, name: db, spec: {in: [{from_groups: [web]}]}}
+---
+{kind: Router, name: prod, spec: %s}
+---
+{kind: Network, name: prod, spec: {cidr: 10.1.0.0/24, router: prod}}
+---
+{kind: Network, name: stage, spec: {cidr: %s}}
+---
+{kind: Port, name: prod-web, spec: {network: prod, security_groups: [web]}}
+---
+{kind: Port, name: stage-db, spec: {network: stage, security_groups: [db]}}
+"""
+STAGE_WEB = "{kind: Port, name: stage-web, spec: {network: stage, security_groups: [web]}}"
+ROUTED, TRANSLATED = "{external: {network: public, snat: false}}", "{external: {network: public}}"
+EVERYWHERE, IN_STAGE = "ip4.src == $sg_web_ip4", "ip4.src == $sg_web_Network_stage_ip4"
+
+
+@pytest.mark.parametrize(
+    ("router", "cidr", "more", "expected"),
+    [
+        (ROUTED, "10.2.0.0/24", (), [EVERYWHERE]),
+        (ROUTED, "10.2.0.0/24", (STAGE_WEB,), [EVERYWHERE]),
+        (ROUTED, "10.1.0.0/16", (), []),
+        (ROUTED, "10.1.0.0/24", (STAGE_WEB,), [IN_STAGE]),
+        (TRANSLATED, "10.2.0.0/24", (), []),
+        (TRANSLATED, "10.2.0.0/24", (STAGE_WEB,), [IN_STAGE, f"{EVERYWHERE} && ip4.src == 10.2.0.0/24"]),
+    ],
+)
+def test_member_is_a_peer_only_where_its_address_identifies_it(router, cidr, more, expected) -> None:
+    view = applied(BASE, SHARED % (router, cidr), *more)
+    matches = (row.columns.get("match", "") for row in compile_object(Key("SecurityGroup", "db"), view, CONTEXT))
+    assert [each for each in matches if "ip4.src" in each] == [f"outport == @sg_db && {one} && ip" for one in expected]

@@ -31,7 +31,12 @@ def warnings(before: str, change: str, workloads=None) -> list[tuple[str, str]]:
         ([ROUTED], [ROUTED, "mtu: 1300"], "the MTU 1442 (now 1300)", "renew"),
         ([ROUTED], [ROUTED, "dns: [192.0.2.1]"], "the DNS servers none (now 192.0.2.1)", "renew"),
         ([ROUTED], [ROUTED.replace("24", "25")], "the prefix length /24 (now /25)", "renew"),
-        ([ROUTED], ["cidr: 192.168.1.0/24"], "the gateway 192.168.1.1 (now none)", "renew"),
+        (
+            [ROUTED],
+            ["cidr: 192.168.1.0/24"],
+            "the DHCP server 192.168.1.1 (now 169.254.12.171); the gateway 192.168.1.1 (now none)",
+            "renew",
+        ),
         ([ROUTED], [ROUTED, "dhcp: false"], "the DHCP server 192.168.1.1 (now none)", "configure"),
         ([ROUTED, "dhcp: false"], [ROUTED, "dhcp: false, mtu: 1300"], "the MTU 1442 (now 1300)", "configure"),
         ([ROUTED, ONE], [ROUTED, TWO], "the IPv6 prefix fd00:1::/64 (now fd00:2::/64)", "restart"),

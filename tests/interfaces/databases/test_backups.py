@@ -10,6 +10,7 @@ import stat
 import subprocess
 import time
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from tests.interfaces.central import SCHEMAS, Central, central, describe
 from tests.interfaces.command import ovenbird
 from tests.waiting import eventually, eventually_sync
 
+from ovenbird.api.objects.rollback_and_restore import check_encryption
 from ovenbird.central.backups import backups
 from ovenbird.central.backups.backups import Backups, verify
 from ovenbird.central.backups.directory import SUFFIX
@@ -24,9 +26,12 @@ from ovenbird.central.backups.export import backup_report, export_findings, expo
 from ovenbird.central.backups.transfer import export
 from ovenbird.cli.databases.backup import make_first_backup
 from ovenbird.client.client import Client
-from ovenbird.model.cluster import Database
+from ovenbird.controller.store.state import DeclaredState
+from ovenbird.model.cluster import Cluster, Database, IpsecStage
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.model.objects.cluster import ClusterSettings
+from ovenbird.model.objects.kinds import Declared
 from ovenbird.model.records.marks import CLIENT_MARK, UUID_MARK
 from ovenbird.plan.backups.retention import is_backup_due
 
@@ -274,6 +279,23 @@ def test_command_gets_the_newest_intact_backup_once_also_after_failures(exportin
     assert run(copy) == ""
     assert {file.name: file.read_bytes() for file in remote.iterdir()} == {newest.name: newest.read_bytes()}
     assert "over 3 hours old" in next(export_findings(layout)).message
+
+
+def test_output_of_a_failed_command_is_only_in_a_private_file(exporting, caplog) -> None:
+    layout, run = exporting
+    error = run("#!/bin/sh\necho AWS_SECRET_ACCESS_KEY=marker; exit 3")
+    assert ("marker" in layout.backup_output.read_text(), layout.backup_output.stat().st_mode & 0o777) == (True, 0o600)
+    assert "marker" not in repr((error, list(export_findings(layout)), [vars(each) for each in caplog.records]))
+    assert run("#!/bin/sh\n") == ""
+    assert not layout.backup_output.exists()
+
+
+def test_backup_of_a_cluster_with_ipsec_is_not_restored_without_it() -> None:
+    backup, plain = DeclaredState(), Cluster(name="new", hosts=())
+    backup.inventory.put(Declared(kind="Cluster", name="lost", spec=ClusterSettings(ipsec="on"), revision=1))
+    check_encryption(backup, replace(plain, ipsec=IpsecStage.ON))
+    with pytest.raises(Refused, match="encrypted tunnels"):
+        check_encryption(backup, plain)
 
 
 def test_backlog_leaves_the_newest_backup_as_the_latest(exporting, tmp_path: Path) -> None:

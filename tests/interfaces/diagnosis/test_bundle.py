@@ -42,6 +42,7 @@ def host(tier: Central) -> Iterator[Layout]:
     secrets = [text for path, text in files.items() if "key" in path.name or "token" in path.name]
     line = f"said {JOIN} and {LOGIN}, Authorization: Bearer anna:abcdef012345 {json.dumps({'password': PASSWORD})}\n"
     files[layout.ovn_log / "ovn-northd.log"] = "begins\n" + "x" * 99 + "\n" + line + "\n".join(secrets) + "ends\n"
+    files[layout.backup_output] = f"AWS_SECRET_ACCESS_KEY={MONITOR[::-1]}\n"
     files[layout.ovn_log / "old.log"] = "first\n" + "long ago\n" * (LOG_BYTES // 9) + "last\n"
     for path, text in files.items():
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -61,6 +62,7 @@ def test_bundle_contains_state_and_logs_but_no_secrets(host: Layout, tmp_path: P
     done = ovenbird("bundle", file, "--root", host.root)
     assert (done.status, done.out.strip(), file.stat().st_mode & 0o777) == (0, str(file), 0o600), done
     texts = content(file)
+    assert not any(MONITOR[::-1] in text for text in texts.values())
     assert "cluster test, as seen from c1" in texts["status.txt"]
     assert json.loads(texts["cluster/status.json"])["observer"] == "c1"
     assert "Role: leader" in texts["databases/nb-cluster-status.txt"]

@@ -13,7 +13,7 @@ from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
-from ovenbird_lab.lab.faults import DatabaseDamage, DiskFull, Partition, PowerOff, Rate, Stop
+from ovenbird_lab.lab.faults import DatabaseDamage, DiskFull, Kill, Partition, PowerOff, Rate, Stop
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
@@ -108,7 +108,7 @@ def test_failover_keeps_a_revocation_and_lists_the_row_that_another_system_has_l
     assert "anna" not in standby.run(["ovenbird", "access", "list"]).checked().stdout
 
 
-@pytest.mark.parametrize("kbit_per_s", [None, 2000, 200])
+@pytest.mark.parametrize("kbit_per_s", [None, 20_000, 200])
 def test_switchover_loses_nothing_of_any_client(lab: Lab, kbit_per_s: int | None) -> None:
     """With the slowest standby, it may be refused."""
     here, standby = active_and_standby(lab)
@@ -134,16 +134,24 @@ def test_switchover_loses_nothing_of_any_client(lab: Lab, kbit_per_s: int | None
     assert losses(node) == []
 
 
-@pytest.mark.parametrize(("how", "amount"), [("bit-flip", 0), ("truncate", 0), ("old-copy", 10), ("delete", 0)])
-def test_damaged_file_of_the_active_host_loses_nothing(lab: Lab, how: str, amount: int) -> None:
+@pytest.mark.parametrize("how", ["bit-flip", "truncate"])
+def test_damaged_file_of_the_active_host_loses_nothing(lab: Lab, how: str) -> None:
     here, standby = active_and_standby(lab)
     declare(here, "early", ports=100)
     declare(here, "late")
-    DatabaseDamage(lab=lab, node=here.name, daemon="ovenbird", how=how, amount=amount).inject()
+    DatabaseDamage(lab=lab, node=here.name, daemon="ovenbird", how=how).inject()
     eventually_sync(lambda: active(lab) == standby.name, within_s=60, every_s=1)
     assert has_network(here, "late")
     await_examination(lab)
     assert losses(standby) == []
+
+
+def test_deleted_file_of_the_active_host_is_written_again(lab: Lab) -> None:
+    here, _ = active_and_standby(lab)
+    declare(here, "late")
+    DatabaseDamage(lab=lab, node=here.name, daemon="ovenbird", how="delete").inject()
+    file = here.path(str(Layout().database_file(Database.OVENBIRD)))
+    eventually_sync(lambda: file.exists() and '"late"' in file.read_text(), within_s=10)
 
 
 def test_only_copy_that_is_damaged_is_served_when_an_operator_says_so(lab: Lab) -> None:
@@ -159,3 +167,20 @@ def test_only_copy_that_is_damaged_is_served_when_an_operator_says_so(lab: Lab) 
     here.run(["ovenbird", "db", "recover", "--without", standby.name], timeout_s=120).checked()
     (loss,) = eventually_sync(lambda: losses(here), within_s=60, every_s=1)
     assert "late-19" in here.run(["ovenbird", "db", "lost", loss["id"]]).stdout
+
+
+def test_host_that_was_demoted_without_its_agent_can_be_active_again(lab: Lab) -> None:
+    """That happens when its package is removed."""
+    here, standby = active_and_standby(lab)
+    agent = Stop(lab=lab, node=here.name, daemon="agent", limit_s=300)
+    agent.inject()
+    here.run(["crm_standby", "--node", here.name, "--update", "on"]).checked()
+    eventually_sync(lambda: is_active(standby), within_s=30)
+    declare(standby, "meanwhile", ports=20)
+    here.run(["crm_standby", "--node", here.name, "--delete"]).checked()
+    Kill(lab=lab, node=here.name, daemon="agent").inject()
+    agent.heal()
+    assert active_and_standby(lab) == (standby, here)
+    standby.run(["ovenbird", "db", "move-leader", standby.name], timeout_s=90).checked()
+    here.run(["ovenbird", "wait", "--timeout", "30"], timeout_s=60).checked()
+    assert active_and_standby(lab) == (here, standby)

@@ -65,6 +65,16 @@ class Bench(Cluster):
         self.declared |= objects
         return warnings
 
+    def accepted(self, site: Site) -> Site:
+        """Return a site without the domains that this OVN cannot have. Nothing may be declared yet."""
+        try:
+            self.api.post(
+                "/v1/apply", {"documents": [{"file": "site", "text": manifest(site.objects)}], "dry_run": True}
+            )
+        except UserError:
+            return site.without_domains()
+        return site
+
     def remove(self, keys: list[tuple[str, str]]) -> None:
         if keys:
             self.delete(*keys)
@@ -76,7 +86,7 @@ class Bench(Cluster):
             with contextlib.suppress(UserError, Refused):
                 self.put({key: site.objects[key]})
         obsolete = [key for key in self.declared if key not in site.objects]
-        self.remove([key for key in obsolete if key[0] != "Port"])
+        self.remove([key for key in obsolete if key != ("Port", "vip")])
         if ("Port", "vip") in obsolete:  # its holders must stay in its network for as long as it exists
             holder = {"network": "net1", "address": "192.168.1.50", "holders": ["p1"]}
             self.put(site.objects | {("Port", "vip"): holder})

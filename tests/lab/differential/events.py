@@ -1,20 +1,25 @@
-"""Events that the workloads of a site must outlast: a narrow path, a daemon's restart, edits, and a live migration."""
+"""Events that the workloads of a site must outlast: a narrow path, a daemon's restart, edits, and a live migration.
+
+A workload that gets the address of a deleted one must not get its connections.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 import random
-from collections.abc import Callable, Sequence
+import socket
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from tests.lab.connections import Streams
 from tests.lab.differential.bench import Bench
 from tests.lab.differential.edits import Edit, changes_udp_source, edits, is_allowed, is_named
 from tests.lab.differential.reference import OUTSIDE, Packet, Reference, within
-from tests.lab.differential.sites import EXTERNAL_PREFIXES, FAR, SPOOFED, manifest
-from tests.lab.differential.wire import Wire
+from tests.lab.differential.sites import EXTERNAL_PREFIXES, FAR, PUBLIC, SPOOFED, Spec, manifest
+from tests.lab.differential.wire import Wire, entered
 from tests.lab.guest_events import LiveMigration, narrow_path, shell
 from tests.waiting import eventually_sync
 
@@ -41,7 +46,7 @@ class Events:
     check: Callable[[list[Packet]], list[str]]
 
     def run(self) -> list[str]:
-        return self.narrow_path() + self.restart() + self.edits() + self.migration()
+        return self.narrow_path() + self.restart() + self.edits() + self.reused_address() + self.migration()
 
     def _workloads(self, packet: Packet) -> set[str]:
         ends = {packet.sender, *(each.receiver for each in self.model.outcomes(packet))}
@@ -53,7 +58,7 @@ class Events:
         found = [
             packet
             for packet in self.packets
-            if packet.protocol != "icmp" and not packet.query and packet.source != SPOOFED
+            if packet.protocol != "icmp" and not packet.query and packet.source != SPOOFED and not packet.source_port
             if all(each.is_answered and each.receiver in serving for each in self.model.outcomes(packet))
             if guests & self._workloads(packet)
             if not any("hairpin" in each.path for each in self.model.outcomes(packet))  # a migration does not keep them
@@ -180,6 +185,29 @@ class Events:
             shell(self.bench.lab.node("c1"), "ovn-sbctl --all destroy MAC_Binding")
         return [f"{name} has stopped, with the warnings {warnings}" for name in silent]
 
+    def reused_address(self) -> list[str]:
+        """A port is replaced while an external machine keeps sending the stream it asked for."""
+        model = self.model
+        translating = (name for name, spec in model.routers.items() if spec.get("external", {}).get("snat"))
+        plain = {name for name in translating if "further" not in model.routers[name]}
+        network = next((name for name, spec in model.networks.items() if spec.get("router") in plain), None)
+        if network is None:
+            return []
+        address = model.networks[network]["cidr"].replace("0/24", "77")
+        spec = {"network": network, "address": address, "security_groups": "none"}
+        with _socket(self.wire.namespaces[OUTSIDE], (PUBLIC["gateway"], 7000)) as server:
+            with self._plugged("old", spec) as old:
+                client = eventually_sync(partial(_request, old, server), within_s=WITHIN_S)
+                eventually_sync(partial(_streams, server, client, old), within_s=WITHIN_S)
+            self.bench.remove([("Port", "old")])
+            with self._plugged("new", spec) as new:
+                eventually_sync(partial(_is_reachable, self.bench, "new"), within_s=WITHIN_S)
+                with contextlib.suppress(AssertionError):
+                    eventually_sync(lambda: not _streams(server, client, new), within_s=3)
+                is_leaked = _streams(server, client, new)
+            self.bench.remove([("Port", "new")])
+        return [f"the new port in {network} receives the stream of the deleted one"] * is_leaked
+
     def migration(self) -> list[str]:
         """One guest migrates, and everything must work while its port still has both hosts."""
         if not (packets := self._connections(set(self.model.site.guests))):
@@ -200,8 +228,44 @@ class Events:
             streams.close()
             return found + self._recheck(event, {name})
 
+    @contextlib.contextmanager
+    def _plugged(self, name: str, spec: Spec) -> Iterator[socket.socket]:
+        self.bench.put({("Port", name): spec})
+        node = self.bench.lab.node(COMPUTE_ONLY)
+        shell(self.bench.central(), f"ovenbird port attach {name} --node {COMPUTE_ONLY} --static --wait")
+        with _socket(node.path(f"/run/netns/{name}"), ("", 40000)) as opened:
+            yield opened
+        shell(self.bench.central(), f"ovenbird port detach {name}")
+
     def _host(self, guest: str) -> str:
         return self.model.site.guests[guest].host
+
+
+def _socket(namespace: Path, address: tuple[str, int]) -> socket.socket:
+    with entered(namespace):
+        opened = socket.socket(type=socket.SOCK_DGRAM)
+    opened.bind(address)
+    opened.settimeout(0.3)
+    return opened
+
+
+def _request(client: socket.socket, server: socket.socket) -> tuple[str, int] | None:
+    """Return the address from which the server gets a client's request."""
+    client.sendto(b"request", server.getsockname())
+    with contextlib.suppress(TimeoutError):
+        return server.recvfrom(99)[1]
+    return None
+
+
+def _streams(server: socket.socket, to: tuple[str, int], client: socket.socket) -> bool:
+    server.sendto(b"stream", to)
+    with contextlib.suppress(TimeoutError):
+        return bool(client.recv(99))
+    return False
+
+
+def _is_reachable(bench: Bench, port: str) -> bool:
+    return bench.lab.node(COMPUTE_ONLY).run(["ip", "netns", "exec", port, "ping", "-c1", "-W1", PUBLIC["gateway"]]).ok
 
 
 def _is_to_external_address(packet: Packet) -> bool:

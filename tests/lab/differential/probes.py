@@ -7,12 +7,13 @@ from collections.abc import Iterator
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from tests.lab.differential.reference import OUTSIDE, Packet, Reference, within
-from tests.lab.differential.sites import FAR, SERVICE_PORTS, SPOOFED, Site, sites
+from tests.lab.differential.sites import FAR, SERVICE_PORTS, SOURCE_PORTS, SPOOFED, Site, sites
 
 Situation = tuple[object, ...]
 SAMPLED = 3
 """Every third packet is enough to compare sites."""
 SERVICES = (("icmp", 0), *itertools.product(("tcp", "udp"), SERVICE_PORTS))
+SERVICES += tuple(("udp", port, "", source_port) for source_port, port in SOURCE_PORTS)
 
 
 def generate(count: int, from_seed: int) -> list[Site]:
@@ -72,12 +73,17 @@ def situations(model: Reference, *, every: int = 1) -> dict[Situation, list[Pack
 def _origin(model: Reference, packet: Packet) -> str:
     if packet.sender == OUTSIDE:
         return OUTSIDE
+    if model.seen_by(packet.sender) is not model:
+        return "twin"
     owner = model.owner(packet.source)
     return "workload" if owner == packet.sender else "virtual IP" if owner else "other address"
 
 
 def _packets(model: Reference) -> Iterator[Packet]:
-    inside = [address for port in model.ports for address in model.addresses(port)]
+    twins = [port for port in model.ports if model.seen_by(port) is not model]
+    for sender, receiver in itertools.permutations(twins, 2):
+        yield from (Packet(sender, model.address(sender, ""), model.address(receiver, ""), *each) for each in SERVICES)
+    inside = [address for port in model.ports if port not in twins for address in model.addresses(port)]
     inside += [each for guest in model.site.guests.values() for each in guest.extra if not model.owner(each)]
     public = [spec.get(key) for spec in (*model.floating_ips, *model.balancers) for key in ("address", "address6")]
     public = [*filter(None, public), *itertools.chain(*model.router_addresses.values())]
@@ -86,6 +92,8 @@ def _packets(model: Reference) -> Iterator[Packet]:
     targets = list(dict.fromkeys((*inside, *public, *upstream, *FAR, *gateways, "192.168.1.99")))
     queries = tuple(("udp", 53, each) for network in model.networks for each in model.names(network)[:1])
     for name, guest in model.site.guests.items():
+        if name in twins:
+            continue
         own = (*model.addresses(name), *guest.extra)
         for source, target in itertools.product(own, targets) if guest.state == "running" else ():
             if (":" in source) == (":" in target) and target not in own and not _is_own(model, name, target):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 from ipaddress import ip_address, ip_network
 
-from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, Site, Spec
+from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, TWIN, Site, Spec
 
 OUTSIDE = "outside"
 
@@ -24,6 +24,8 @@ class Packet:
     port: int = 0
     query: str = ""
     """The name in a DNS query."""
+    source_port: int = 0
+    """0 for any."""
 
     @property
     def suffix(self) -> str:
@@ -31,7 +33,8 @@ class Packet:
         return "6" if ":" in self.target else ""
 
     def __str__(self) -> str:
-        return f"{self.sender}: {self.source} > {self.target} {self.protocol} {self.port or ''} {self.query}".strip()
+        source = f"{self.source} port {self.source_port}" if self.source_port else self.source
+        return f"{self.sender}: {source} > {self.target} {self.protocol} {self.port or ''} {self.query}".strip()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,13 +69,19 @@ def _nth(prefix: str, number: int) -> str:
 class Reference:
     """One site. `routers` has the external addresses of the routers, some of which Ovenbird allocates."""
 
-    def __init__(self, site: Site, routers: dict[str, list[str]]) -> None:
+    def __init__(self, site: Site, routers: dict[str, list[str]], *, is_twin: bool = False) -> None:
         self.site, self.router_addresses = site, routers
         self.ports, self.networks = site.of_kind("Port"), site.of_kind("Network")
         self.routers, self.externals = site.of_kind("Router"), site.of_kind("ExternalNetwork")
         self.floating_ips = list(site.of_kind("FloatingIP").values())
         self.balancers = list(site.of_kind("LoadBalancer").values())
-        self._owners = {address: name for name in self.ports for address in self.addresses(name)}
+        self._own = [name for name, spec in self.ports.items() if (spec["network"] == TWIN) == is_twin]
+        self._owners = {address: name for name in self._own for address in self.addresses(name)}
+        self._twin = self if is_twin else Reference(site, routers, is_twin=True)
+
+    def seen_by(self, port: str) -> Reference:
+        """Return the model in which addresses have the owners that they have for a port."""
+        return self._twin if port in self._twin._own else self
 
     # The declared objects.
 
@@ -140,20 +149,53 @@ class Reference:
         side, peer = ("from", packet.source) if direction == "in" else ("to", packet.target)
         rules = [rule for each in written if isinstance(each, list) for rule in each]
         rules = [rule for rule in rules if by_groups or f"{side}_groups" not in rule]
-        return any(_matches_service(rule, packet) and self._matches_peer(rule, side, peer) for rule in rules)
+        return any(_matches_service(rule, packet) and self._matches_peer(rule, side, peer, port) for rule in rules)
 
-    def _matches_peer(self, rule: Spec, side: str, peer: str) -> bool:
+    def _matches_peer(self, rule: Spec, side: str, peer: str, port: str) -> bool:
         prefixes, groups = rule.get(side, ()), set(rule.get(f"{side}_groups", ()))
         if not prefixes and not groups:
             return True
         owner = self.owner(peer)
-        return any(within(peer, each) for each in prefixes) or bool(owner and groups & self.groups(owner))
+        is_member = bool(owner and groups & self.groups(owner)) and self._identifies(peer, port)
+        return any(within(peer, each) for each in prefixes) or is_member
+
+    def _identifies(self, address: str, port: str) -> bool:
+        """Whether an address stands for its owner in the rules of a port."""
+        owner, suffix = self.owner(address), "6" if ":" in address else ""
+        router = self.router(owner)
+        if self.network(owner) is self.network(port) or (router and router == self.router(port)):
+            return True
+        if sum(within(address, each.get(f"cidr{suffix}")) for each in self.networks.values()) > 1:
+            return False
+        exits = self.gateway_ports(router).values() if router else ()
+        has_bypass = not suffix and any(
+            self.owner(each["via"]) for each in self.routers.get(router, {}).get("routes", ())
+        )
+        return has_bypass or not exits or not all(each.get(f"snat{suffix}") for each in exits)
+
+    def _is_forged(self, packet: Packet, router: str) -> bool:
+        """Whether a packet from outside has the address of a port behind a router that is a rule's peer."""
+        owner, groups = self.owner(packet.source), self.site.of_kind("SecurityGroup").values()
+        rules = [
+            rule for spec in groups for key in ("in", "out") if spec.get(key) != "none" for rule in spec.get(key, ())
+        ]
+        peers = {name for rule in rules for key in ("from_groups", "to_groups") for name in rule.get(key, ())}
+        is_inside = owner and self.router(owner) == router and "redirect" not in self.routers[router]["gateways"]
+        return bool(is_inside and peers & self.groups(owner))
+
+    def _reserves_port_53(self, port: str) -> bool:
+        network = self.network(port)
+        return "domain" in network and any(self.groups(each) for each in self.ports if self.network(each) is network)
 
     # Forwarding.
 
     def outcomes(self, packet: Packet) -> set[Outcome]:
         """Return what may happen to a packet: one outcome for each load balancer target and ECMP route."""
+        if (own := self.seen_by(packet.sender)) is not self:
+            return own.outcomes(packet)
         found = set(self._from_upstream(packet) if packet.sender == OUTSIDE else self._from_workload(packet))
+        if packet.source_port:  # only the arrival counts, because OVN does not track all of these
+            found = {replace(each, is_answered=None, path=(f"port {packet.source_port}", *each.path)) for each in found}
         if packet.query:  # only OVN knows the names, and it may intercept a query that it must not answer
             found = {each if each.receiver == "DNS" else replace(each, is_answered=False) for each in found}
             found |= {
@@ -188,6 +230,8 @@ class Reference:
             yield Outcome(reason="port_security")
         elif not self.allows(sender, "out", packet):
             yield Outcome(reason="security_group", path=("out rules",))
+        elif packet.source_port == 53 and self._reserves_port_53(sender):
+            yield Outcome(reason="reserved_port")
         elif is_internal_name:
             yield Outcome(receiver="DNS", is_answered=True, path=("internal DNS",))
         elif is_local and self.owner(packet.target):
@@ -317,6 +361,8 @@ class Reference:
         floating = next((each for each in self.floating_ips if each.get(key) == packet.target), None)
         if packet.target == self.externals[name][f"gateway{packet.suffix}"]:
             yield _to_upstream(packet)
+        elif floating and self._is_forged(packet, self.router(floating["port"])):
+            yield Outcome(reason="forged_source")
         elif floating:
             inside = replace(packet, target=self.address(floating["port"], packet.suffix))
             outcome = self._deliver(floating["port"], inside)

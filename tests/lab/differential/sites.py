@@ -28,6 +28,10 @@ FAR = ("198.51.100.7", "2001:db8:ffff::7")
 CHOICES = 1024
 SPOOFED = "203.0.113.9"
 SERVICE_PORTS = (53, 80, 81, 8080)
+SOURCE_PORTS = ((68, 67), (546, 547), (53, 8080))
+"""The UDP source and destination ports of the protocols for which OVN makes exceptions."""
+TWIN = "twin"
+"""A network with the subnet of net1. Its ports have the addresses of p1 and p2, and of no other port."""
 GROUPS = ("g1", "g2", "g3")
 PEERS = ("192.168.1.0/24", "192.168.0.0/16", "172.16.0.0/24", "198.51.100.7/32", "0.0.0.0/0", "2001:db8:1::/64", "::/0")
 PINNED = ("gateway-router", "active-active")
@@ -72,6 +76,15 @@ class Site:
             ("LoadBalancer", name) for name, spec in self.of_kind("LoadBalancer").items() if spec["network"] in vlans
         }
         return Site({key: spec for key, spec in self.objects.items() if key not in refused}, self.guests)
+
+    def without_domains(self) -> Site:
+        """Return the site for an OVN on which they are refused beside security groups."""
+        grouped = {spec["network"] for spec in self.of_kind("Port").values() if "security_groups" in spec}
+        objects = {key: dict(spec) for key, spec in self.objects.items()}
+        for name, spec in self.of_kind("Network").items():
+            if (name in grouped or "security_groups" in spec) and spec.keys() & {"router", "vlan"}:
+                objects["Network", name].pop("domain", None)
+        return Site(objects, self.guests)
 
     def __str__(self) -> str:
         return "\n".join((manifest(self.objects), *(f"# {name}: {guest}" for name, guest in self.guests.items())))
@@ -128,7 +141,18 @@ class _Builder:
             self.floating_ip(number, port)
         for number in (3, 4):
             self.internal_load_balancer(number)
+        self.twin()
         return self.site
+
+    def twin(self) -> None:
+        if not self.chance(70):
+            return
+        objects = self.site.objects
+        objects["Network", TWIN] = {"cidr": "192.168.1.0/24"}
+        for name, host in (("t1", 11), ("t2", 12), ("t3", 30)):
+            spec = {"network": TWIN, "address": f"192.168.1.{host}", "mac": f"52:54:00:00:01:{host}"}
+            objects["Port", name] = spec | self.maybe(90 if name == "t3" else 30, security_groups=self.some(GROUPS, 2))
+            self.site.guests[name] = Guest(host=self.pick("n1", "c1"), state="running", is_serving=True)
 
     def group(self) -> Spec:
         inward = [self.rule("from") for _ in range(self.pick(1, 2, 3))]

@@ -20,7 +20,7 @@ from tests.lab.differential.events import Events
 from tests.lab.differential.probes import generate, most_varied, situations
 from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
 from tests.lab.differential.regressions import ECMP_TO_ROUTER, REGRESSIONS
-from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, Site
+from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, TWIN, Site
 from tests.lab.differential.wire import Seen, Wire
 from tests.lab.labs import Topology
 from tests.lab.workloads.internal_load_balancers_support import capabilities_of
@@ -58,7 +58,7 @@ def sites(bench: Bench) -> list[Site]:
         generated = [site.without_internal_address6() for site in generated]
     if capabilities.arp_proxy_answers_localnet:
         generated = [site.without_balancers_in_vlans() for site in generated]
-    return generated if SITES else most_varied(generated, VARIED_SITES)
+    return list(map(bench.accepted, generated if SITES else most_varied(generated, VARIED_SITES)))
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,9 @@ def check_traffic(bench: Bench, site: Site, dice: random.Random) -> list[str]:
     with bench.running(model) as wire:
         packets = [packet for group in groups for packet in group]
         found = check_packets(bench, wire, model, packets)
-        traceable = [group[0] for group in groups if group[0].source != SPOOFED and not group[0].query]
+        traceable = [
+            first for first, *_ in groups if first.source != SPOOFED and not (first.query or first.source_port)
+        ]
         found += check_traces(bench, model, dice.sample(traceable, min(len(traceable), TRACES_PER_SITE)))
         return found or Events(bench, wire, model, packets, dice, partial(check_packets, bench, wire, model)).run()
 
@@ -177,7 +179,13 @@ def packet_agrees(seen: Seen, model: Reference) -> bool:
 
 
 def trace(bench: Bench, packet: Packet) -> dict[str, Any]:
-    query = {"from": packet.source, "to": packet.target, "protocol": packet.protocol, "port": packet.port}
+    ends = {"from": packet.source, "to": packet.target}
+    if ("Network", TWIN) in bench.declared:  # these addresses have two owners
+        owners = {"192.168.1.11": "p1", "192.168.1.12": "p2"}
+        ends["from"] = packet.sender if packet.source in owners else packet.source
+        if not packet.sender.startswith("t"):
+            ends["to"] = owners.get(packet.target, packet.target)
+    query = {**ends, "protocol": packet.protocol, "port": packet.port}
     try:
         found = bench.api.get(f"/v1/trace?{urlencode(query)}", timeout_s=60)
     except OvenbirdError as error:

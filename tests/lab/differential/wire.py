@@ -103,7 +103,7 @@ class Wire:
 
         UDP counts as answered only if a second datagram is too, because OVN treats established flows differently.
         """
-        first = self._round([(packet, 10000 + next(_clients) % 50000) for packet in packets])
+        first = self._round([(packet, packet.source_port or 10000 + next(_clients) % 50000) for packet in packets])
         established = [each for each in first if each.is_answered and each.packet.protocol == "udp"]
         second = self._round([(each.packet, each.client_port) for each in established]) if established else []
         for one, other in zip(established, second, strict=True):

@@ -6,6 +6,8 @@ import json
 import re
 import signal
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -246,8 +248,54 @@ def test_non_central_host_is_removed_completely(cluster: Lab) -> None:
     assert not gateway.run(["sh", "-c", database_client("list-columns")]).ok, (
         "the address is blocked although the certificate is still valid"
     )
+    with sending_from(gateway, "10.99.0.77"):
+        assert not gateway.run(["sh", "-c", database_client("list-columns")]).ok, "and so is any other"
     enter(gateway, "join", token(cluster, "g1"), "--uplink", "ext=eth1")
     eventually_sync(lambda: is_healthy(cluster, 4), within_s=60, every_s=0.5)
+
+
+@contextmanager
+def sending_from(node: Node, address: str) -> Iterator[None]:
+    """Give a host another address, from which it reaches the central hosts."""
+    link = json.loads(node.run(["ip", "-json", "route", "get", "10.99.0.1"]).checked().stdout)[0]["dev"]
+    steps = f"ip address add {address}/32 dev {link}; ip route add 10.99.0.0/29 dev {link} src {address}"
+    node.run(["sh", "-ec", steps]).checked()
+    try:
+        yield
+    finally:
+        node.run(["ip", "address", "delete", f"{address}/32", "dev", link]).checked()
+
+
+@pytest.mark.before("joined")
+@pytest.mark.destructive
+def test_set_up_commands_do_what_was_asked_or_change_nothing(bare: Lab) -> None:
+    first, second, third, other = (bare.node(name) for name in ("c1", "c2", "c3", "g1"))
+
+    def code_of(node: Node, *words: str) -> str:
+        return json.loads(ovenbird(node, *words, "-o", "json").stdout)["error"]["code"]
+
+    enter(first, "init", "--cluster", "blue", "--address", "10.99.0.1")
+    eventually_sync(lambda: is_healthy(bare, 1), within_s=60, every_s=0.5)
+    assert not asked(first, "init", "--cluster", "blue", "--address", "10.99.0.1")["changed"]
+    for options in ("--uplink ext=eth1", "--cluster red", "--roles central", "--name c9", "--databases active-backup"):
+        assert code_of(first, "init", *options.split()) == "other_settings"
+
+    management = "ip link add mgmt up type veth; ip address add 192.0.2.12/24 dev mgmt; ip link set veth0 up"
+    second.run(["sh", "-ec", f"{management}; ip route replace default via 192.0.2.1"]).checked()
+    word = token(bare, "c2")
+    assert why_not(second, "join", word, "--address", "192.0.2.12")["code"] == "other_address"
+    assert enter(second, "join", word, "--roles", "compute")["address"] == "10.99.0.2"
+    eventually_sync(lambda: is_healthy(bare, 2), within_s=60, every_s=0.5)
+    assert code_of(second, "join", word, "--roles", "compute,central") == "other_settings"
+
+    assert why_not(other, "join", token(bare, "c2"), "--name", "c2")["code"] == "name_taken"
+    with sending_from(second, "10.99.0.77"):
+        second.run(["rm", "/etc/ovenbird/tls/host.pem"]).checked()
+        assert code_of(second, "join", token(bare, "c2")) == "other_address"
+
+    asked(third, "init", "--cluster", "blue", "--address", "10.99.0.3")
+    for options in ((), ("--replace-ca",)):
+        assert code_of(third, "join", token(bare, "c3"), *options) == "another_cluster"
 
 
 def on_all(*hosts: str) -> dict[str, list[str]]:

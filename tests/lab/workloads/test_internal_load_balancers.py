@@ -47,7 +47,7 @@ spec: {{physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254, pool: [172.16.
 ---
 kind: Network
 name: blue
-spec: {{cidr: 192.168.1.0/24, cidr6: "fd00:1::/64", router: r1, dns: [192.168.1.1], domain: blue.internal}}
+spec: {{cidr: 192.168.1.0/24, cidr6: "fd00:1::/64", router: r1}}
 ---
 {{kind: Network, name: green, spec: {{cidr: 192.168.2.0/24, cidr6: "fd00:2::/64", router: r1}}}}
 ---
@@ -147,7 +147,10 @@ def test_workloads_behind_the_router_reach_it_if_the_targets_allow_them(lab: Lab
     await_every_client(lab)
     await_answers(workload(lab, "stranger"), {f"tcp {VIP} 80": ""})
     assert_unreachable_from_outside(lab)
-    assert workload(lab, "near").run(["python3", "-c", RESOLVER, "db.blue.internal"]).stdout == f"{VIP}\n"
+    if capabilities_of(lab.node("c1")).marks_dns_responses:  # otherwise a domain is refused beside security groups
+        named = 'cidr: 192.168.1.0/24, cidr6: "fd00:1::/64", router: r1, dns: [192.168.1.1], domain: blue.internal'
+        declare(lab, f"{{kind: Network, name: blue, spec: {{{named}}}}}")
+        assert workload(lab, "near").run(["python3", "-c", RESOLVER, "db.blue.internal"]).stdout == f"{VIP}\n"
 
 
 def test_trace_and_graph_show_it(lab: Lab) -> None:

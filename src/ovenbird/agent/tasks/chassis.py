@@ -132,13 +132,14 @@ def drift_section(host: Host, layout: Layout, chassis: Chassis, objects: ObjectW
     return Section(tasks, add_facts)
 
 
-async def follow_changes(southbound: Client, layout: Layout, chassis: Chassis) -> None:
+async def follow_changes(southbound: Client, layout: Layout, chassis: Chassis, host: Host) -> None:
     """Run until cancelled."""
     await chassis.settled.wait()
     conntrack = Conntrack(chassis, layout)
     async with asyncio.TaskGroup() as group:
         group.create_task(AclSweep(chassis, conntrack, southbound).run())
-        group.create_task(NatSweep(conntrack, southbound).run())
+        owners_file = layout.address_owners if Role.GATEWAY in host.roles else None
+        group.create_task(NatSweep(conntrack, southbound, owners_file).run())
 
 
 CLUSTER_FILE_IGNORED = "cluster_file.ignored"

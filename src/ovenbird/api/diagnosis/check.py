@@ -49,6 +49,7 @@ from ovenbird.plan.diagnosis.topology import (
 from ovenbird.plan.diagnosis.upstream_faults import upstream_findings
 from ovenbird.plan.diagnosis.yielding import yield_findings
 from ovenbird.plan.diagnosis.zones import zone_findings
+from ovenbird.plan.northbound.foreign_addresses import foreign_addresses
 from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
 from ovenbird.plan.operations.vlan_tags import endangered_tags
 from ovenbird.plan.status.impact.autonomy import central_dependencies
@@ -96,6 +97,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         has_tls=bool(service.cluster.tls),
         host_addresses=host_addresses(service.cluster),
         host_vlans=host_vlans(service.store.state),
+        foreign=foreign_addresses(service.nb.index),
     )
     userspace = [node.name for node in service.store.nodes() if node.facts.datapath == Datapath.NETDEV.value]
     gateways = [host.name for host in service.cluster.hosts if Role.GATEWAY in host.roles and host.name in userspace]

@@ -57,7 +57,7 @@ class RuleCounts:
             hint = similar_name_hint(store.inventory.of_kind(key.kind), key)
             raise UserError(f"{key} does not exist", code=NOT_FOUND, subject=str(key), hint=hint)
         cookies = await self._cookies(
-            rules_by_acl(declared, declared.spec) | hairpin_rules_by_acl(key, store.inventory)
+            rules_by_acl(declared, declared.spec, store.inventory) | hairpin_rules_by_acl(key, store.inventory)
         )
         current_requester.set(None)  # a read is not logged as a user's change
         away = self._service.gateways.unreachable()

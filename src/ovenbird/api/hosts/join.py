@@ -62,7 +62,7 @@ from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host, Key
 from ovenbird.model.replies import Removed
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
-from ovenbird.operations.hosts.join import admit_join
+from ovenbird.operations.hosts.join import admit_join, check_vacant
 from ovenbird.operations.workload_guards import guarded_join
 from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
@@ -72,6 +72,7 @@ from ovenbird.pki.membership import PATH as MEMBERSHIP_PATH
 from ovenbird.pki.membership import installation_of
 from ovenbird.pki.tokens import Purpose, Scope, hash_secret
 from ovenbird.plan.adoption.inventory import DIGEST_KEY
+from ovenbird.plan.chassis.membership import check_source
 
 HOST_JOINED = "host.joined"
 HOST_CERTIFIED = "host.certified"
@@ -172,6 +173,7 @@ class JoinEndpoint:
             "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),
             "has_tunnel_network": cluster.has_tunnel_network,
             "adopted": self._adopted_digest(),
+            "caller": client_address(request),
             "is_removed": is_removed,
             "description": self._description() if is_member else "",
         }
@@ -201,6 +203,10 @@ class JoinEndpoint:
         name, secret, signing_request, settings = body.host, body.secret, body.request, body.settings
         authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)
         await self._service.store.ready(JOIN_S)
+        token = join_tokens.valid(self._service.store.state, name, hash_secret(secret), key)
+        if not token.key:  # a repeated join must have the settings of the first
+            check_source(name, str(settings.get("address", "")), client_address(request))
+            await check_vacant(self._service, name, str(settings.get("address", "")))
         propose = partial(self._propose_join, name, secret, key, settings)
         await guarded_join(
             self._service,
@@ -224,10 +230,13 @@ class JoinEndpoint:
         await store.ready(JOIN_S)
         if secret or not shown:
             secret_hash = hash_secret(secret) if secret else self._pending_token_hash(name, request)
+            join_tokens.valid(store.state, name, secret_hash, key)
+            self._check_address(name, request)
             await store.write(lambda: self._propose_rejoin(name, secret_hash, Scope.of(secret), key))
             join_id = joins.id_in_certificate(store.state, name, secret_hash)
         elif shown == name:
             await self.check_certificate(request)
+            self._check_address(name, request)
             join_id = joins.id_in_renewal(store.state, getattr(request.state, PEER_CERTIFICATE))
         else:
             raise _unauthenticated_error(name, shown)
@@ -246,6 +255,12 @@ class JoinEndpoint:
             return join_tokens.NOTHING
 
         await store.write(check)  # writes nothing, but runs the check on the latest state
+
+    def _check_address(self, name: str, request: Request) -> None:
+        """Keep a new certificate from a copy of a host, and from a thief of the CA key that is being replaced."""
+        host = self._service.store.inventory.spec(Host, name)
+        if host is not None and client_address(request) != host.tunnel_address:
+            check_source(name, host.address, client_address(request))
 
     def _adopted_digest(self) -> str:
         rows = self._service.nb.replica.table("NB_Global").values()

@@ -128,6 +128,8 @@ class Authority(Reply):
     has_tunnel_network: bool
     adopted: str
     """A digest of the NB that `init --adopt` took over; empty in other clusters."""
+    caller: str
+    """The address from which the request came."""
     is_removed: bool
     description: str
     """The cluster configuration in YAML; empty unless the caller is a cluster host and the database responds."""

@@ -13,7 +13,9 @@ from ovenbird.controller.store.records import AttachmentRecord
 from ovenbird.controller.store.rollback_and_restore import EarlierState
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.store import Store
+from ovenbird.model.cluster import Cluster, IpsecStage
 from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.objects.cluster import ClusterSettings
 from ovenbird.model.records.marks import RESTORED_FROM_MARK
 from ovenbird.model.records.operations import Activity
 from ovenbird.operations.guards import without_conflicts
@@ -49,6 +51,8 @@ async def restore(
 ) -> ApplyOutcome:
     """Restore missing and changed objects, and missing attachments. The origin is not checked if it is empty."""
     marks, warnings = _check_origin(service.store, cluster, cluster_uuid)
+    if not force and cluster_uuid != service.store.state.cluster_uuid:
+        check_encryption(backup, service.cluster)
     earlier = EarlierState(
         objects={declared.key: declared for declared in backup.inventory},
         attachments=[backup.attachments[port] for port in sorted(backup.attachments)],
@@ -59,6 +63,18 @@ async def restore(
     async with seeded(service.store, service.nb, service.sb, {} if dry_run else southbound) as about_keys:
         outcome = await revert(service, earlier, dry_run=dry_run, force=force)
     return replace(outcome, warnings=(*warnings, *outcome.warnings, *about_keys))
+
+
+def check_encryption(backup: DeclaredState, cluster: Cluster) -> None:
+    """Raise Refused if the networks of a cluster with encrypted tunnels would move to one without."""
+    settings = (declared.spec for declared in backup.inventory.of_kind("Cluster").values())
+    had_ipsec = any(isinstance(spec, ClusterSettings) and IpsecStage(spec.ipsec).encrypts for spec in settings)
+    if had_ipsec and not cluster.ipsec.encrypts:
+        raise Refused(
+            "the backup is from a cluster with encrypted tunnels, but this one has none; nothing was changed",
+            code="not_encrypted",
+            hint="run `ovenbird ipsec enable` first, or use --force to send the workloads' traffic in plaintext",
+        )
 
 
 def _check_origin(store: Store, name: str, uuid: str) -> tuple[dict[str, str], list[Problem]]:

@@ -117,12 +117,13 @@ class ActiveBackupTier:
     async def run_northd(self) -> None:
         """Supervise ovn-northd while this is the active host."""
         while True:
+            if not self.northd_is_wanted:  # also if this host was demoted while its agent was stopped
+                with suppress(OvenbirdError):
+                    await self.northd.retire()
             while not await self._northd_may_start():
                 await asyncio.sleep(IDLE_POLL_S if self._lacks_schema else POLL_S)
             # This waits for a start that is in progress, which `stop` would miss.
             await first_of(self.northd.run(), self._wait_until_northd_is_unwanted())
-            with suppress(OvenbirdError):
-                await self.northd.retire()
 
     async def _wait_until_northd_is_unwanted(self) -> None:
         while self.northd_is_wanted:

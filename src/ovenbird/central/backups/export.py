@@ -28,11 +28,11 @@ from ovenbird.model.reports.facts import BackupReport
 from ovenbird.model.reports.sections import HostFinding
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.backups.retention import latest_time_s
-from ovenbird.process.atomic_file import read_or_empty, write_atomically
+from ovenbird.process.atomic_file import PRIVATE, read_or_empty, write_atomically
 
 EXPORTED, EXPORT_FAILED = "backup.exported", "backup.export_failed"
 POLL_S, RETRY_S, TIMEOUT_S, OLD_S = 5.0, 120.0, 1800.0, 3 * 3600
-OUTPUT_BYTES, ANY_SIZE_MIB = 1000, 1 << 20
+OUTPUT_BYTES, ANY_SIZE_MIB = 1 << 16, 1 << 20
 
 _log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ class Exports:
     made_s: tuple[int, ...] = ()
     """The creation times of the retained backups that it has accepted, in the order in which they were made."""
     error: str = ""
-    """Why the last attempt failed. The command's output may have credentials, so only the host's log gets it."""
+    """Why the last attempt failed. The command's output may have credentials, so it is only in a private file."""
 
 
 def read_exports(layout: Layout) -> Exports | None:
@@ -63,7 +63,7 @@ def backup_report(backups: Backups, layout: Layout) -> BackupReport:
 def export_findings(layout: Layout) -> Iterator[HostFinding]:
     """Yield a warning for the status if backups do not leave the site."""
     if (found := read_exports(layout)) is not None and found.error:
-        yield HostFinding(message=f"backups are not copied off site: {found.error}; see `journalctl -u ovenbird` there")
+        yield HostFinding(message=f"backups are not copied off site: {found.error}; see {layout.backup_output} there")
     elif found is not None and found.made_s and abs(time.time() - found.made_s[-1]) > OLD_S:
         yield HostFinding(message=f"the newest backup that was copied off site is over {OLD_S // 3600} hours old")
 
@@ -96,11 +96,11 @@ async def export_pending(backups: Backups, layout: Layout, timeout_s: float = TI
             command = _trusted(layout)
             if pending is not None:
                 await verify(file := files[pending], limit_mib=ANY_SIZE_MIB)
-                await _run(command, file, timeout_s)
+                await _run(command, file, layout.backup_output, timeout_s)
                 _log.info(EXPORTED, extra={"file": str(file)})
                 now = replace(now, made_s=tuple(made_s for made_s in files if made_s in (*before.made_s, pending)))
         except OvenbirdError as error:
-            _log.error(EXPORT_FAILED, extra={"error": error.message, "output": error.evidence})
+            _log.error(EXPORT_FAILED, extra={"error": error.message})
             now, is_over = replace(now, error=error.message), error.code != "bad_backup"
             damaged[pending or 0] = error.message
         except OSError as error:
@@ -128,7 +128,7 @@ def _trusted(layout: Layout) -> Path:
     return program
 
 
-async def _run(command: Path, file: Path, timeout_s: float) -> None:
+async def _run(command: Path, file: Path, last_output: Path, timeout_s: float) -> None:
     """Run the command, and leave none of its processes behind."""
     environment = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
     with tempfile.TemporaryFile() as output:
@@ -152,4 +152,6 @@ async def _run(command: Path, file: Path, timeout_s: float) -> None:
             await process.wait()
         if end:
             output.seek(max(0, output.seek(0, os.SEEK_END) - OUTPUT_BYTES))
-            raise OvenbirdError(f"{command} {end}", evidence=output.read().decode(errors="replace"))
+            write_atomically(last_output, output.read().decode(errors="replace"), mode=PRIVATE)
+            raise OvenbirdError(f"{command} {end}")
+    last_output.unlink(missing_ok=True)

@@ -1,12 +1,12 @@
-"""Firewall for the database ports: only central hosts reach the unrestricted ones, and removed hosts reach none.
+"""Firewall for the database ports: only declared hosts reach them, and only central hosts the unrestricted ones.
 
 ovsdb-server(1) assigns roles by listener, not by client name or address. It treats any client of a Raft port, or of a
 port without a role, like a central host, so nftables closes these ports. Hosts that are still Raft members are allowed
 too, because a leaving member must learn that it has been removed.
 
-ovsdb-server does not support certificate revocation either. Packets from a removed host are therefore answered with a
-TCP reset. The removed host's own resets are let through, so that the server closes the connection. The ports
-for clients treat every address but those of their clients in that way.
+ovsdb-server does not support certificate revocation either, so a removed machine is kept out by its address. The
+packets of its open connections are answered with a TCP reset, and its own resets are let through, so that the server
+closes them. The ports for clients treat every address but those of their clients in that way.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.clients import PORTS as CLIENT_PORTS
 from ovenbird.model.records.clients import DatabaseClient, clients_of
-from ovenbird.model.records.membership import blocked_addresses
+from ovenbird.model.records.membership import REMOVAL_GRACE_S
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.system.ruleset import ManagedTable, RulesetMonitor
 from ovenbird.process.waiting import wait_event
@@ -38,9 +38,12 @@ OPEN_TO_ALL = frozenset({Database.SB.client_port, Database.OVENBIRD.client_port}
 CLOSED = frozenset(port for database in Database for port in database.ports) - OPEN_TO_ALL
 TABLE = ("inet", "ovenbird_central")
 _RESET = "tcp flags & rst == 0 reject with tcp reset"
+_PROHIBITED = "reject with icmpx admin-prohibited"
 _REMOTE = re.compile(r"\w+:\[?(.+?)\]?:\d+")
 
 _log = logging.getLogger(__name__)
+_declared_s: dict[str, float] = {}
+"""When each address was last seen in the configuration. It outlasts the restart of the tasks that a removal causes."""
 
 
 class RaftMember(Protocol):
@@ -66,13 +69,15 @@ class PortFilter:
         self.trouble = ""
         """The error that left the ports open, or "" if they are closed or do not have to be yet."""
         self.marks: Mapping[str, str] = {}
-        """The marks that this agent monitors, which include the clients and the removed hosts."""
+        """The marks that this agent monitors, which include the clients."""
         self.clients: tuple[DatabaseClient, ...] = ()
         """The clients that the installed rules admit. Their ports must not be opened for any other."""
         self.clients_changed = asyncio.Event()
         self._known = KnownClients(layout)
         self._closes = cluster.access is Access.BY_ROLE
-        self._is_for_all = cluster.is_active_backup
+        self._is_declared = cluster.declared
+        # An external load balancer hides the addresses of the daemons that connect through it.
+        self._guarded = Database.OVENBIRD.ports if cluster.load_balancer else CLOSED | OPEN_TO_ALL
         self._hosts_changed = asyncio.Event()
         self.follow_hosts(cluster)
         self._members = members
@@ -83,38 +88,42 @@ class PortFilter:
         """Take a configuration with other hosts. A new central host must not wait for the next check to be let in."""
         self._centrals = frozenset(host.address for host in cluster.centrals)
         self._hosts_changed.set()
-        self._hosts = frozenset(host.address for host in cluster.hosts)
+        addresses = (address for host in cluster.hosts for address in (host.address, host.endpoint))
+        self._hosts = frozenset(filter(None, (*addresses, cluster.address)))
 
     async def close(self) -> None:
-        """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
-        if self._is_for_all and not self._known.current(self.marks):
-            await open_ports()  # they may still be closed from before `ovenbird db convert`
+        """Close the ports before the servers start."""
         # Servers outlive the agent. Shutting out a member that they still count would cost an election or the quorum.
         await asyncio.gather(*(_read_members(member) for member in self._members.values()))
-        await self._apply(self._centrals | self._member_addresses(), frozenset())
+        await self._apply(*self._admitted())
 
     async def run(self) -> None:
         """Keep the ports closed until cancelled, restoring the rules after a firewall reload."""
         with RulesetMonitor() as news:
             while True:
                 self._hosts_changed.clear()
-                centrals = self._centrals | self._member_addresses()
-                wanted = (centrals, blocked_addresses(self.marks, time.time()) - self._hosts - centrals)
+                wanted = self._admitted()
                 is_stale = wanted != self._kept or self.clients != self._known.current(self.marks)
                 if news.has_changed() or is_stale or self.trouble:
                     await self._apply(*wanted)
                 await wait_event(self._hosts_changed, CHECK_INTERVAL_S)
 
-    async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
+    def _admitted(self) -> tuple[frozenset[str], frozenset[str]]:
+        """Return the addresses of the central hosts, and of all hosts. A removed host gets time to delete its rows."""
+        now_s, centrals = time.monotonic(), self._centrals | self._member_addresses()
+        _declared_s.update(dict.fromkeys(self._hosts, now_s))
+        return centrals, centrals | {one for one, seen_s in _declared_s.items() if now_s - seen_s < REMOVAL_GRACE_S}
+
+    async def _apply(self, centrals: frozenset[str], hosts: frozenset[str]) -> None:
         clients = self._known.current(self.marks)
-        if not (self._closes or removed or clients or self._kept):
+        if not self._is_declared:  # other systems use the ports of a static cluster directly
             return
         try:
-            if await self._table.ensure(_chains(centrals if self._closes else None, removed, clients)):
-                _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "removed": sorted(removed)})
+            if await self._table.ensure(_chains(centrals if self._closes else None, hosts, self._guarded, clients)):
+                _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "hosts": len(hosts)})
             if clients != self.clients:
                 self.clients_changed.set()
-            self._kept, self.clients, self.trouble = (centrals, removed), clients, ""
+            self._kept, self.clients, self.trouble = (centrals, hosts), clients, ""
         except OvenbirdError as error:
             if not self.trouble:
                 _log.error(PORTS_OPEN, extra={"error": str(error)})
@@ -131,17 +140,21 @@ async def _read_members(member: RaftMember) -> None:
         await member.status()
 
 
-def _chains(centrals: Collection[str] | None, removed: Collection[str], clients: Collection[DatabaseClient]) -> str:
-    """Return the nft(8) chain. `centrals` is None if all hosts may use all ports.
+def _chains(
+    centrals: Collection[str] | None, hosts: Collection[str], guarded: Iterable[int], clients: Iterable[DatabaseClient]
+) -> str:
+    """Return the nft(8) chain. `centrals` is None if all hosts may use all ports. Only hosts reach those in `guarded`.
 
     Closed ports reject with "admin-prohibited", because clients take "connection refused" to mean that no server runs.
     """
-    every, closed = (", ".join(map(str, sorted(ports))) for ports in (CLOSED | OPEN_TO_ALL, CLOSED))
-    ended = f"tcp dport {{ {every} }} {_RESET}"
-    rules = [*_client_rules(clients), 'iifname "lo" accept', *(f"{source} {ended}" for source in _sources(removed))]
+    every, closed = (f"tcp dport {{ {', '.join(map(str, sorted(ports)))} }}" for ports in (guarded, CLOSED))
+    rules = [*_client_rules(tuple(clients)), 'iifname "lo" accept']
     if centrals is not None:
         rules += [f"{source} accept" for source in _sources(centrals)]
-        rules.append(f"tcp dport {{ {closed} }} reject with icmpx admin-prohibited")
+        rules.append(f"{closed} tcp flags & (syn | ack) == syn {_PROHIBITED}")
+        rules.append(f"{closed} {_RESET}")
+    rules += [f"{source} accept" for source in _sources(hosts)]
+    rules += [f"{every} tcp flags & (syn | ack) == syn {_PROHIBITED}", f"{every} {_RESET}"]
     rules.insert(0, "type filter hook input priority filter; policy accept;")
     return "".join(("    chain input {\n", *(f"        {rule}\n" for rule in rules), "    }\n"))
 

@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from ovenbird.cli.access.certificates import ca_options, read_ca_options
 from ovenbird.cli.databases.conversion import accept_risk_option
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, say
-from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.errors import Problem, UserError
 
 if TYPE_CHECKING:
     from ovenbird.cli.hosts.preflight import Preflight
@@ -150,7 +151,8 @@ def init(
     """Create a new cluster with this host as its first member.
 
     By default the host gets the roles central and compute, and also gateway if it has an --uplink. Add more hosts with
-    `ovenbird host add`. All preflight checks run before anything is changed, and it is safe to run the command again.
+    `ovenbird host add`. All preflight checks run before anything is changed. It is safe to run the command
+    again, but it fails if its options differ from the host's settings.
 
     With --adopt, the cluster takes over the databases of an existing OVN, and the roles and uplinks are detected; see
     `ovenbird docs adopt`.
@@ -230,7 +232,7 @@ def join(
 
     Get TOKEN by running `ovenbird host add` on a host of that cluster. The first three hosts become central hosts,
     unless the token or --roles specifies otherwise. All preflight checks run before anything is changed, and it is safe
-    to run the command again.
+    to run the command again. It fails if its options differ from the host's settings.
 
     On a host that is already in the cluster, the command replaces an expired certificate and keeps everything else.
     A machine that is a copy of a host, or was removed and has not left yet, needs `ovenbird host reset` first.
@@ -239,7 +241,7 @@ def join(
     """
     from ovenbird.cli.hosts.adoption import adopter_for, check_without_cluster, detected_host, finish_adoption
     from ovenbird.cli.hosts.preflight import expected_cluster
-    from ovenbird.install.join import join_cluster, known_cluster
+    from ovenbird.install.join import check_same_cluster, join_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
     from ovenbird.model.layout import Layout
@@ -253,7 +255,6 @@ def join(
     preflight = _preflight(ignore_firewall=ignore_firewall)
     cluster, missing = known_cluster(layout), missing_setup()
     is_new, client, greeting = cluster is None, JoinClient(join_token), dict[str, Any]()
-    _check_same_cluster(cluster, join_token)
     if cluster is None:
         adopter = adopter_for(layout, adopt=adopt)
         host = _check_token_host(join_token.host, detect(adopter, join_token.doors))
@@ -271,9 +272,11 @@ def join(
             preflight.joining_host(client, host, roles, layout)  # the newly installed tools can detect more
         cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
     else:
+        check_same_cluster(cluster, client)
         _refuse_stray(cluster, layout, join_token.doors)
         preflight.member(join_token.host, cluster)
         is_new = not is_certified(layout, client, replace_ca=replace_ca)
+        _check_repetition(cluster, join_token.host, layout)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
         cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
     is_new |= finish_adoption(layout, lambda: greeting or client.verify_cluster(), dry_run=dry_run)
@@ -303,21 +306,20 @@ def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca
         hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
         raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)
     _refuse_stray(cluster, layout)
+    _check_repetition(cluster, own, layout)
     say(f"{own} is already in cluster {cluster.name}")
     preflight.member(own, cluster)
     return own
 
 
-def _check_same_cluster(cluster: Cluster | None, token: Token) -> None:
-    if cluster is not None and cluster.name != token.cluster:
-        raise Refused(
-            f"this host is in cluster {cluster.name}, but the token is for cluster {token.cluster}",
-            code="another_cluster",
-            hint=(
-                "first remove this host from its current cluster with `ovenbird host remove`; if this machine is a "
-                "copy, or that cluster is gone, run `ovenbird host reset` here"
-            ),
-        )
+def _check_repetition(cluster: Cluster, own: str, layout: Layout) -> None:
+    """Raise Refused if the options of this command ask for anything that a member of the cluster does not have."""
+    from ovenbird.install.repetition import check_repetition
+
+    context = click.get_current_context()
+    source = context.get_parameter_source
+    given = {name: value for name, value in context.params.items() if source(name) is not ParameterSource.DEFAULT}
+    check_repetition(cluster, own, given, is_init=context.command is init, is_adopted=layout.adoption.exists())
 
 
 def _rejoin(cluster: Cluster, client: JoinClient, layout: Layout, *, needs_certificate: bool, dry_run: bool) -> Cluster:

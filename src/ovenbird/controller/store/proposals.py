@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ovenbird.controller.store import batches, event_log, history
@@ -42,6 +42,7 @@ from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.admission.workloads import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.chassis.attaching import why_not_interface
+from ovenbird.plan.northbound.foreign_addresses import ForeignAddresses
 from ovenbird.plan.objects.change import Admission, Change, Widening
 from ovenbird.plan.objects.gateway_ports import gateway_port_names, router_of
 from ovenbird.plan.objects.inventory import InventoryView
@@ -89,6 +90,7 @@ class Observed:
     interfaces: Mapping[str, HostLinks] | None = None
     """By host."""
     guard: Guard | None = None
+    foreign: ForeignAddresses = field(default_factory=dict)
 
 
 NOTHING_OBSERVED = Observed()
@@ -160,6 +162,7 @@ def admitted(
             probed=observed.probed,
             host_addresses=host_addresses(cluster, documents),
             host_vlans=host_vlans(state),
+            foreign=observed.foreign,
             is_backup=is_backup,
         ),
     )

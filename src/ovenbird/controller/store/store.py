@@ -43,6 +43,7 @@ from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.databases.lineage import Lineage
 from ovenbird.plan.databases.terms import STANDBYS, TERMS, Copy, Safety, read_copy, safety
+from ovenbird.plan.northbound.foreign_addresses import ForeignAddresses
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.status.silence import Reception
@@ -83,10 +84,12 @@ class Store:
         *,
         remotes: Sequence[str] | None = None,
         capabilities: Callable[[], Capabilities] = Capabilities,
+        foreign: Callable[[], ForeignAddresses] = dict,
     ) -> None:
-        """`capabilities` returns the capabilities of the OVN version that realises the desired state."""
+        """`capabilities` and `foreign` return what admission needs from NB."""
         self.cluster = cluster
         self._capabilities = capabilities
+        self._foreign = foreign
         self.events = events
         self.client = Client(
             Database.OVENBIRD.value,
@@ -340,7 +343,7 @@ class Store:
                 batched=self.takes_batches,
                 joining=joining,
                 capabilities=self._capabilities(),
-                observed=proposals.Observed(probed=probed, interfaces=interfaces, guard=guard),
+                observed=proposals.Observed(probed=probed, interfaces=interfaces, guard=guard, foreign=self._foreign()),
             ),
             timeout_s=timeout_s,
             objects=len(documents),

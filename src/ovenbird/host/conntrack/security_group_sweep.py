@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import COMMAND_S, RETRY_S, UNAVAILABLE, Conntrack, sweep_when_due
+from ovenbird.host.switch.megaflows import purge_stale_megaflows
 from ovenbird.host.wire.conntrack_messages import flush_zone
 from ovenbird.host.wire.openflow import CT_MARK_MASKED, REG0_MASKED
 from ovenbird.ovsdb import Client, Replica
@@ -81,6 +82,7 @@ class AclSweep:
             await asyncio.sleep(RETRY_S)
 
     async def _sweep(self) -> None:
+        await purge_stale_megaflows(self._chassis.vswitchd_spec, self._chassis.datapath)
         if not (plugged := self._chassis.ports.workloads()) or Feature.ACL_SWEEP in self._chassis.assumptions.off:
             return
         bindings = await self._bindings_of(frozenset(plugged))

@@ -12,6 +12,8 @@ bound | renew)
         ip route replace default via "$gateway" dev "$interface"
         break
     done
+    # Without a router, the DHCP server has a link-local address.
+    case $staticroutes in 169.254.*/32\ 0.0.0.0) ip route replace "${staticroutes% *}" dev "$interface" ;; esac
     [ -n "$instead_of" ] || exit 0
     [ -n "$router" ] || ip route delete default dev "$interface"
     [ "$instead_of" = "$ip/${mask:-32}" ] || ip address delete "$instead_of" dev "$interface"

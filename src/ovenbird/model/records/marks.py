@@ -97,7 +97,7 @@ KINDS = (
     MarkKind(LOSS_MARK, Readers.CONTROLLERS, "A loss of changes that has not been acknowledged", "ID"),
     MarkKind(OPERATIONS_MARK, Readers.CONTROLLERS, "The open and the recent operations"),
     MarkKind(MAINTENANCE_MARK, Readers.CONTROLLERS, "The latest restart or leadership transfer of a host's databases"),
-    MarkKind(REMOVED_MARK, Readers.CENTRALS, "The blocked addresses of removed hosts"),
+    MarkKind(REMOVED_MARK, Readers.CENTRALS, "The addresses of removed hosts"),
     MarkKind(RENEWAL_MARK, Readers.HOST, "The serial number of a certificate that should be renewed", "NAME"),
     MarkKind(REPLACED_MARK, Readers.CONTROLLERS, "The settings of a replaced host, for its successor", "NAME"),
     MarkKind(RESTORED_FROM_MARK, Readers.CONTROLLERS, "The UUID of the cluster whose backup was restored"),

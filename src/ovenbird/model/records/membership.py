@@ -89,14 +89,6 @@ RETENTION_S = 366 * 86400
 """The longest lifetime of a certificate."""
 
 
-def blocked_addresses(marks: Mapping[str, str], now_s: float) -> frozenset[str]:
-    """Return the addresses to block. A removal time in the future, from a wrong clock, gets no grace period."""
-    ages_s = {address: now_s - removed_s for address, removed_s in _removed(marks).items()}
-    return frozenset(
-        address for address, age_s in ages_s.items() if not 0 <= age_s < REMOVAL_GRACE_S and age_s < RETENTION_S
-    )
-
-
 def removal_time_s(marks: Mapping[str, str], address: str) -> float | None:
     """Return when a host with this address was last removed, or None."""
     return _removed(marks).get(address)

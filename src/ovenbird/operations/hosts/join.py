@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import time
 
@@ -10,17 +11,19 @@ from ovenbird.controller.hosts.join_tokens import store_token
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import JoinTokenRecord
 from ovenbird.controller.store.state import DeclaredState
-from ovenbird.model.errors import UserError
+from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.explain import name_hint
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.kinds import Host
 from ovenbird.model.records.operations import read_operations
 from ovenbird.model.replies import Invited
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
+from ovenbird.operations.records import Records
 from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.tokens import Scope, Token, hash_secret
 from ovenbird.plan.operations.conflicts import conflict_error, join_conflict
 from ovenbird.plan.operations.replacement import after_rejoin, inherit, replacement_by
+from ovenbird.process.system.addresses import ping
 
 READY_S = 10.0
 TOKEN_LIFETIME_S = 24 * 3600
@@ -54,6 +57,27 @@ async def create_join_token(service: ControllerService, host: str, valid_s: int,
         secret=secret,
     )
     return {"host": host, "token": token.text(), "expires_s": expires_s}
+
+
+async def check_vacant(service: ControllerService, name: str, address: str) -> None:
+    """Raise Refused if a join would end the installation of another machine that is still running.
+
+    Only `host remove` may do that, because it drains the host, and protects its workloads, the quorum and the CA key.
+    A machine that has the host's address is that host, after a reset or a reinstallation.
+    """
+    declared, records = service.store.inventory.spec(Host, name), Records(service)
+    if declared is None or declared.address == address:
+        return
+    peers = (peer for peer in service.store.nodes() if records.is_reporting(peer.name))
+    is_running = records.is_reporting(name) or any(peer.facts.bfd_up.get(name) for peer in peers)
+    answered = set() if is_running else await asyncio.to_thread(ping, [declared.address])
+    if is_running or answered:
+        raise Refused(
+            f"{name} is the name of a host that is running at {declared.address}; nothing was changed",
+            code="name_taken",
+            subject=name,
+            hint=f"choose another name with --name. To replace {name}, run `ovenbird host remove {name}` first",
+        )
 
 
 def admit_join(state: DeclaredState, name: str, requested: Host) -> Host:

@@ -39,6 +39,7 @@ from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import review
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
+from ovenbird.plan.northbound.foreign_addresses import ForeignAddresses
 from ovenbird.plan.objects.change import Admission, Change, change_of
 from ovenbird.plan.objects.gateway_ports import gateway_port_networks, has_edge_routers
 from ovenbird.plan.objects.index_terms import probe_sources
@@ -67,6 +68,7 @@ class AdmissionContext:
     host_addresses: HostAddresses = field(default_factory=dict)
     host_vlans: Mapping[str, str] = field(default_factory=dict)
     """See `Site.host_vlans`."""
+    foreign: ForeignAddresses = field(default_factory=dict)
     offers_bfd: bool = True
     """Whether all hosts support active-active routers that fail over by BFD."""
     is_backup: bool = False
@@ -129,6 +131,7 @@ def admit(
     if found.problems:
         raise bad_input(file, found.problems)
     reserve_host_addresses(draft, (*changing, *reassigned), around.host_addresses)
+    _reserve_foreign_addresses(draft, around.foreign)
     allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
     if not found.problems:
         review(base, _site(draft, underlay_mtu, around), changing, found)
@@ -151,7 +154,15 @@ def _site(draft: Draft, underlay_mtu: int, around: AdmissionContext) -> Site:
         has_tls=around.has_tls,
         host_addresses=around.host_addresses,
         host_vlans=around.host_vlans,
+        foreign=around.foreign,
     )
+
+
+def _reserve_foreign_addresses(draft: Draft, foreign: ForeignAddresses) -> None:
+    for network, addresses in foreign.items():
+        for address in addresses:
+            if isinstance(address, int):
+                draft.reserve(network, address)
 
 
 def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeResults | None) -> list[Problem]:

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
+from ovenbird.model.errors import Refused
 from ovenbird.model.records.membership import Answer, Installation, Removal, Standing
 
 
@@ -77,6 +78,20 @@ def _applies(removal: Removal, own: Installation, cluster_uuid: str) -> bool:
 
 def _is_same(uuid: str, other: str) -> bool:
     return uuid == other or "" in (uuid, other)
+
+
+def check_source(host: str, address: str, source: str) -> None:
+    """Raise Refused if a host's connections do not come from its address, which is the one that the databases admit."""
+    if source not in (address, "") and not source.startswith("127."):
+        raise Refused(
+            f"this machine reaches the cluster from {source}, but the address of {host} is {address}",
+            code="other_address",
+            subject=host,
+            hint=(
+                f"a new host can join with --address {source}. Otherwise, route to the central hosts without NAT, "
+                f"and with `src {address}`"
+            ),
+        )
 
 
 def are_released(answer: Answer, own_members: Collection[str]) -> bool:

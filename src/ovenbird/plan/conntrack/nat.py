@@ -125,6 +125,10 @@ class Translations:
             if name in zones
         }
 
+    def router_names(self, zones: Mapping[str, int]) -> dict[int, str]:
+        """Return the name of the router of each NAT zone."""
+        return {zone: self._router_names[uuid] for zone, uuid in self.routers(zones).items()}
+
     def swept_zones(self, zones: Mapping[str, int]) -> set[int]:
         """Return the zones of ports and of Ovenbird's routers."""
         return {zone for name, zone in zones.items() if not name.endswith(_NAT_ZONES)} | self.routers(zones).keys()

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from ovenbird.model.errors import Problem
 from ovenbird.model.objects.kinds import Network, Port, Router
 from ovenbird.model.problems import first_few
-from ovenbird.plan.northbound.network import DHCP_LEASE_S
+from ovenbird.plan.northbound.dhcp import DHCP_LEASE_S
 from ovenbird.plan.northbound.view import NbView
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext, network_mtu

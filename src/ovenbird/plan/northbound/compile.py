@@ -1,10 +1,10 @@
 """Compiles one declared object into the NB rows that should exist for it, regardless of the current NB contents.
 
     ExternalNetwork  Logical_Switch, localnet port; during a partition: HA_Chassis_Group, HA_Chassis, watch port
-    SecurityGroup    Port_Group, ACLs; as its anchor: Logical_Switch, Logical_Switch_Port
-    Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT; with a domain:
-                     Port_Group, ACL, QoS, router policies
-    Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
+    SecurityGroup    Port_Groups, ACLs; as its anchor: Logical_Switch, Logical_Switch_Port; as a peer: router policies
+    Network          Logical_Switch; for DHCP: DHCP_Options, Port_Group, ACLs; on its router: router port, peer port,
+                     SNAT; without one: the DHCP server's port; with a domain: Port_Group, ACL, QoS, router policies
+    Router           Logical_Router, routes, a policy, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
                      HA_Chassis, router port, peer port, default route; or edge routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
     FloatingIP       NAT; router policies
@@ -34,15 +34,16 @@ from ovenbird.model.objects.kinds import (
     SecurityGroup,
 )
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, watch_rows
+from ovenbird.plan.northbound.dhcp import filtered_clients, uses_dhcpv6
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
 from ovenbird.plan.northbound.load_balancers import load_balancer_rows
 from ovenbird.plan.northbound.migration import arrival_policies
-from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
+from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row
 from ovenbird.plan.northbound.protection import with_copp, with_tracking
 from ovenbird.plan.northbound.qos import qos_rows
 from ovenbird.plan.northbound.reply_routes import floating_ip_pin, reroute_policy, target_address
 from ovenbird.plan.northbound.router import router_rows
-from ovenbird.plan.northbound.security_groups import security_group_rows
+from ovenbird.plan.northbound.security_groups import port_groups_of, security_group_rows
 from ovenbird.plan.northbound.virtual_ips import held_addresses, virtual_columns
 from ovenbird.plan.northbound.zone_limits import with_zone_limit
 from ovenbird.plan.objects import names
@@ -80,7 +81,7 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case LoadBalancer() as spec:
             rows = load_balancer_rows(declared, spec, inventory, context)
         case SecurityGroup() as spec:
-            rows = security_group_rows(declared, spec)
+            rows = security_group_rows(declared, spec, inventory)
         case ExternalNetwork() as spec:
             rows = external_network_rows(declared, spec) + watch_rows(declared, spec, context)
     return rows
@@ -132,10 +133,9 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView, context
             },
             declared.key,
             Parent("Logical_Switch", names.network_switch(spec.network), "ports"),
-            listed=frozenset(
-                Parent("Port_Group", names.port_group(group), "ports")
-                for group in peer_groups(spec, network, inventory)
-            ).union(filter_membership(spec, network)),
+            listed=frozenset(port_groups_of(peer_groups(spec, network, inventory), spec.network, inventory)).union(
+                filter_membership(spec, network), filtered_clients(spec, network)
+            ),
         ),
         *record_rows(declared, spec, network.domain, own),
         *qos_rows(declared, spec.qos, names.network_switch(spec.network), declared.name),

@@ -17,8 +17,9 @@ from typing import Any
 
 from ovenbird.model.objects.kinds import KINDS, Key
 from ovenbird.plan.northbound.compile import compile_object
+from ovenbird.plan.northbound.dhcp import DHCP_LEASE_S, SERVER_ROUTE
 from ovenbird.plan.northbound.edge_routers import SHARED_SWITCH_OPTIONS
-from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
+from ovenbird.plan.northbound.network import RA_MAX_INTERVAL_S
 from ovenbird.plan.northbound.view import (
     CHILD_SETS,
     MEMBER_SETS,
@@ -73,6 +74,13 @@ DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
 }
 
 
+def is_default(place: tuple[str, str], key: str, value: str) -> bool:
+    """Whether a key that an operator may override has the value that Ovenbird gives it."""
+    if (*place, key) == ("DHCP_Options", "options", "classless_static_route"):
+        return bool(SERVER_ROUTE.fullmatch(value))
+    return DEFAULTS.get(place, {}).get(key) == value
+
+
 def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str, str]) -> Mapping[str, str]:
     """Return the desired keys of a map merged with the keys that other clients have set.
 
@@ -83,12 +91,11 @@ def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str
     place = (table, column)
     if column != IDS and place not in OWNED_KEYS:
         return wanted
-    defaults = DEFAULTS.get(place, {})
 
     def is_theirs(key: str, value: str) -> bool:
         if column == IDS:
             return not key.startswith(PREFIX)
-        return key not in OWNED_KEYS[place] and defaults.get(key) != value
+        return key not in OWNED_KEYS[place] and not is_default(place, key, value)
 
     return {**wanted, **{key: value for key, value in have.items() if is_theirs(key, value)}}
 

@@ -28,6 +28,7 @@ from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.load_balancers import is_internal
 from ovenbird.plan.objects.mtu import is_bridged
+from ovenbird.plan.objects.peers import prefixes_of, spread_of
 from ovenbird.plan.objects.port_settings import next_hop_ports
 from ovenbird.plan.objects.reachability import outgoing_router, router_between
 from ovenbird.plan.objects.rows import Placement
@@ -41,18 +42,45 @@ def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> fro
     load balancers, a network's DHCP settings affect its ports, and a router's external address affects its networks.
     """
     found: set[Key] = set()
+    groups: set[str] = set()
     for key in changed:
         before, after = old.get(key), new.get(key)
         if before == after:
             continue
         found.add(key)
+        groups.update(_groups_near(key, before, after, new))
         if before and after and _underlay_mtu(before) != _underlay_mtu(after):
             found.update(Key(kind, name) for kind in ("Network", "Router") for name in new.of_kind(kind))
         for view, state in ((old, before), (new, after)):
             if state:
                 dependents = set(_dependents(key, before, after, view))
                 found.update(dependents, _announcing_routers(dependents | {key}, view))
-    return frozenset(found)
+    return frozenset(found.union(*(_peer_dependents(group, old, new) for group in groups)))
+
+
+def _groups_near(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterable[str]:
+    """Return the security groups whose members a change may move to other scopes, or make ambiguous."""
+    if key.kind in ("Network", "ExternalNetwork", "Router"):
+        return view.of_kind("SecurityGroup")
+    specs = [each.spec for each in (before, after) if each]
+    if key.kind == "SecurityGroup":
+        peers = (peer for spec in specs if isinstance(spec, SecurityGroup) for peer in spec.referenced_groups)
+        return (key.name, *peers)
+    return [group for spec in specs if isinstance(spec, Port) for group in spec.security_groups or ()]
+
+
+def _peer_dependents(group: str, old: InventoryView, new: InventoryView) -> Iterator[Key]:
+    """Yield the groups and ports whose rows depend on where the members of a group are, if that has changed."""
+    before, after = spread_of(group, old), spread_of(group, new)
+    if before != after:
+        yield from (Key("SecurityGroup", group), *new.groups_with_peer(group))
+        were, are = (each.networks if each.is_split else {} for each in (before, after))
+        for network in {name for name, _ in were.items() ^ are.items()}:
+            yield from (user for user in new.users(Key("Network", network)) if user.kind == "Port")
+        return
+    apart = [key for key in new.groups_with_peer(group) if len(spread_of(key.name, new).scopes | after.scopes) > 1]
+    if apart and any(prefixes_of(group, old, ipv6=six) != prefixes_of(group, new, ipv6=six) for six in (False, True)):
+        yield from apart
 
 
 def _announcing_routers(keys: Iterable[Key], view: InventoryView) -> Iterator[Key]:

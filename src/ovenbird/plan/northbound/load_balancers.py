@@ -22,7 +22,7 @@ from ovenbird.model.objects.security_groups import Rule
 from ovenbird.model.reports.load_balancers import Exclusion, Listener, TargetView
 from ovenbird.plan.northbound.dns import record_rows
 from ovenbird.plan.northbound.reply_routes import load_balancer_pins, target_address
-from ovenbird.plan.northbound.security_groups import inward_acl_row, matches
+from ovenbird.plan.northbound.security_groups import address_matches, inward_acl_row
 from ovenbird.plan.northbound.view import NbView
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.index_terms import probe_sources, target_ports
@@ -62,7 +62,7 @@ def _acls(declared: Declared, inventory: InventoryView) -> Iterator[tuple[str, s
     for family, source in (("ip4", declared.assigned.address), ("ip6", spec.address6)):
         allowed = _allowed_targets(spec, inventory, ipv6=family == "ip6") if source else {}
         for (group, label, rule), addresses in allowed.items():
-            (own,) = matches((rule.model_copy(update={"peers": tuple(addresses), "groups": ()}),), "dst")
+            (own,) = address_matches(rule, addresses, "dst")
             match = f"outport == @{names.port_group_name(group)} && flags.loopback && {family}.src == {source} && {own}"
             yield group, label, inward_acl_row(declared.key, group, match, label, is_logged=rule.log)
 

@@ -1,4 +1,4 @@
-"""Rows of networks: the switch, DHCP options, the localnet port, the router port, and SNAT.
+"""Rows of networks: the switch, the localnet port, the router port, and SNAT.
 
 The router port and the SNAT rows belong to the network, not the router. Otherwise a router with a thousand networks
 would be recompiled whenever one is added or removed.
@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from ovenbird.model.addresses import derived_mac, gateway_address
+from ovenbird.model.addresses import gateway_address
 from ovenbird.model.ipv6 import PREFIX_LEN, router_address6
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Router
+from ovenbird.plan.northbound.dhcp import dhcp_options, dhcp_rows, dhcpv6_options, router_port_mac, uses_dhcpv6
 from ovenbird.plan.northbound.edge_routers import network_edge_rows
 from ovenbird.plan.northbound.qos import mtu_options
 from ovenbird.plan.objects import names
@@ -24,8 +25,6 @@ from ovenbird.plan.objects.rows import BALANCERS, HAS_BALANCERS, OWNER, NbRow, P
 
 RA_MAX_INTERVAL_S = "60"
 """A starting workload sends a solicitation. Periodic advertisements are for workloads older than the prefix."""
-DHCP_LEASE_S = 43200
-"""A port's address never changes, so a long lease costs nothing and outlasts a controller outage."""
 UNTRACKED_PRIORITY = 1
 """Low, so that other ACLs still drop packets from the VLAN."""
 
@@ -87,25 +86,7 @@ def network_rows(
             rows += _one_host_routes(
                 declared, spec, names.chassisredirect_port(router.name, router_spec.external.network)
             )
-    if spec.dhcp:
-        options = _dhcp_options(declared, spec, router_spec, context)
-        rows.append(
-            NbRow(
-                "DHCP_Options",
-                names.dhcp_options(declared.name),
-                {"cidr": spec.cidr, "options": options, "external_ids": owner},
-                declared.key,
-            )
-        )
-    if uses_dhcpv6(spec):
-        rows.append(
-            NbRow(
-                "DHCP_Options",
-                names.dhcpv6_options(declared.name),
-                {"cidr": spec.cidr6, "options": _dhcpv6_options(declared, spec), "external_ids": owner},
-                declared.key,
-            )
-        )
+    rows += dhcp_rows(declared, spec, router_spec, context)
     if router and router_spec:
         rows += _attachment_rows(declared, spec, router, inventory, context)
         if has_edge_routers(router_spec):
@@ -167,11 +148,6 @@ def _vlan_group(declared: Declared) -> tuple[str, str]:
     return row_uuid("Port_Group", f"{declared.key} VLAN"), f"vlan_{declared.name.replace('-', '_')}"
 
 
-def router_port_mac(network: Declared) -> str:
-    """Return the MAC address of the router's port in a network. Admission assigns it, to avoid conflicts."""
-    return network.assigned.mac or derived_mac("router-port", network.name)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Advertised:
     """What a network tells its workloads, by the names of OVN's options."""
@@ -187,43 +163,12 @@ def advertised(name: str, inventory: InventoryView, context: CompileContext) -> 
     if declared is None or not isinstance(spec := declared.spec, Network):
         return None
     router = inventory.spec(Router, spec.router)
-    options = _dhcp_options(declared, spec, router, context)
+    options = dhcp_options(declared, spec, router, context)
     ipv4 = options if spec.dhcp else {key: value for key, value in options.items() if key in ("mtu", "router")}
-    ipv6 = _dhcpv6_options(declared, spec) if uses_dhcpv6(spec) else {}
+    ipv6 = dhcpv6_options(declared, spec) if uses_dhcpv6(spec) else {}
     if spec.cidr6 and (router or spec.dhcp6):
         ipv6 |= {"prefix": spec.cidr6, **(_router_advertisements(spec, router, context) if router else {})}
     return Advertised(ipv4={**ipv4, "netmask": f"/{spec.cidr.partition('/')[2]}"}, ipv6=ipv6)
-
-
-def _dhcp_options(network: Declared, spec: Network, router: Router | None, context: CompileContext) -> dict[str, str]:
-    gateway = gateway_address(spec.cidr, spec.gateway)
-    options = {
-        "lease_time": str(DHCP_LEASE_S),
-        "server_id": gateway,
-        "server_mac": router_port_mac(network),
-        "mtu": str(network_mtu(spec, router, context)),
-    }
-    if spec.router:
-        options["router"] = gateway
-    if spec.domain:
-        options["domain_name"] = f'"{spec.domain}"'  # ovn-northd requires the quotes
-    if spec.dns:
-        options["dns_server"] = f"{{{', '.join(spec.dns)}}}"
-    return options
-
-
-def uses_dhcpv6(spec: Network) -> bool:
-    """Whether a network uses DHCPv6, stateful or stateless."""
-    return spec.dhcp6 or bool(spec.dns6)
-
-
-def _dhcpv6_options(network: Declared, spec: Network) -> dict[str, str]:
-    options = {"server_id": router_port_mac(network)}
-    if spec.dns6:
-        options["dns_server"] = f"{{{', '.join(spec.dns6)}}}"
-    if not spec.dhcp6:
-        options["dhcpv6_stateless"] = "true"
-    return options
 
 
 def _router_advertisements(spec: Network, router: Router, context: CompileContext) -> dict[str, str]:

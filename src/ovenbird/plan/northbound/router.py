@@ -22,6 +22,7 @@ from ovenbird.plan.northbound.edge_routers import (
 )
 from ovenbird.plan.northbound.qos import limits_inbound, mtu_options, qos_rows
 from ovenbird.plan.northbound.reply_routes import default_network
+from ovenbird.plan.northbound.security_groups import forged_policy
 from ovenbird.plan.objects import names
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of, has_edge_routers, is_pinned
 from ovenbird.plan.objects.inventory import InventoryView
@@ -39,6 +40,9 @@ from ovenbird.plan.objects.rows import (
     Parent,
     row_uuid,
 )
+
+_LINK_ONLY = "icmp6.type == {130, 131, 132, 133, 134}"
+"""MLD and router discovery, which are valid only on a link. OVN exempts them from ACLs, but would route them."""
 
 
 def router_rows(
@@ -61,6 +65,7 @@ def router_rows(
             declared.key,
             members={"load_balancer_group": frozenset(() if uses_edges else (balancers,))},
         ),
+        forged_policy(declared.key, names.logical_router(declared.name), "link-local", _LINK_ONLY),
     ]
     external = inventory.spec(ExternalNetwork, spec.external.network) if spec.external else None
     gateway_ports = [

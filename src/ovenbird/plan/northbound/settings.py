@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
-from ovenbird.plan.northbound.diff import DEFAULTS, IDS, MAC_BINDING_AGING, OWNED_KEYS
+from ovenbird.plan.northbound.diff import IDS, MAC_BINDING_AGING, OWNED_KEYS, is_default
 from ovenbird.plan.northbound.view import CHILD_SETS, LISTS, MEMBER_SETS, TABLES, WATCHED_COLUMNS, ActualRow, NbIndex
 
 MAX_NAMED = 10
@@ -58,9 +58,8 @@ def _foreign(row: ActualRow, index: NbIndex) -> Iterator[tuple[str, str]]:
         if not value or column in plain or column in (IDS, "ports") or is_logging(table, column):
             continue
         if (owned := OWNED_KEYS.get((table, column))) is not None:
-            usual = DEFAULTS.get((table, column), {})
             keys = sorted(value.keys() - owned - {MAC_BINDING_AGING})
-            yield from ((column, key) for key in keys if usual.get(key) != value[key])
+            yield from ((column, key) for key in keys if not is_default((table, column), key, value[key]))
         elif column in sets:
             others = (index.row(sets[column], uuid) for uuid in sorted(value))
             yield from ((column, other.uuid) for other in others if other and not other.owner)

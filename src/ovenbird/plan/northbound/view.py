@@ -240,6 +240,8 @@ class NbIndex:
         self._lists: dict[str, tuple[Holder, ...]] = {}
         self._referrers: dict[str, set[Holder]] = {}
         self._names: dict[tuple[str, str], tuple[ActualRow, ...]] = {}
+        self.foreign_ports: dict[str, ActualRow] = {}
+        """The switch ports of other systems, by UUID."""
         self.version = 0
         """Incremented for each row change."""
 
@@ -272,6 +274,8 @@ class NbIndex:
     def _remember(self, row: ActualRow) -> None:
         if owner := row.owner:
             self._owned.setdefault(owner, {})[row.uuid] = row
+        elif row.table == "Logical_Switch_Port":
+            self.foreign_ports[row.uuid] = row
         if space := NAME_SPACES.get(row.table):
             name = (space, row.columns.get("name", ""))
             self._names[name] = (*self._names.get(name, ()), row)
@@ -279,6 +283,7 @@ class NbIndex:
             self._referrers.setdefault(target, set()).add(Holder(row.table, row.uuid, column))
 
     def _forget(self, row: ActualRow) -> None:
+        self.foreign_ports.pop(row.uuid, None)
         if (owner := row.owner) and (owned := self._owned.get(owner)):
             owned.pop(row.uuid, None)
             if not owned:

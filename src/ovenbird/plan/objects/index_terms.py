@@ -26,7 +26,8 @@ Term = tuple[object, ...]
 """An index key: a tuple whose first item names the index."""
 
 USER, MAC, ADDRESS, SEGMENT, VLAN_BACKED, TRANSLATED = "user", "mac", "address", "segment", "backed", "translated"
-PROBING, GROUPED = "asking", "grouped"
+PROBING, GROUPED, PEER = "asking", "grouped", "peer"
+MEMBER, WITH_MEMBERS, WITH_DEFAULT = "member", "with members", "with default"
 """The names of the indexes."""
 NAT_KINDS = frozenset({"FloatingIP", "LoadBalancer"})
 """The kinds that translate an address to ports."""
@@ -94,24 +95,34 @@ def terms_of(declared: Declared | None) -> list[Term]:
     if declared is None:
         return []
     spec = declared.spec
-    if type(spec) is Port:  # fast path, because nearly all objects are ports
-        space = Key("Network", spec.network)
-        short: list[Term] = [(USER, space)]
-        if spec.security_groups:
-            short += [(GROUPED, space), *((USER, group) for group in _groups(spec.security_groups))]
-        if spec.holders:
-            short += [(USER, Key("Port", holder)) for holder in spec.holders]
-        if mac := claimed_mac(declared):
-            short.append((MAC, mac))
-        if address := declared.assigned.address or spec.address:
-            short.append((ADDRESS, space, parse_address(address)))
-        return short
+    if type(spec) is Port:
+        return _terms_of_port(declared, spec)
     terms: list[Term] = [(USER, target) for target in references(declared)]
     terms += claims_of(declared)
+    if isinstance(spec, Network):
+        terms += [(WITH_DEFAULT, group) for group in spec.security_groups]
+    elif isinstance(spec, SecurityGroup):
+        terms += [(PEER, group) for group in spec.referenced_groups]
     if isinstance(spec, ExternalNetwork | Network) and spec.physnet is not None:
         terms.append((SEGMENT, spec.physnet, spec.vlan))
         if isinstance(spec, Network) and spec.router is not None:
             terms.append((VLAN_BACKED, spec.router))
+    return terms
+
+
+def _terms_of_port(declared: Declared, spec: Port) -> list[Term]:
+    """Return the index entries of a port. This is a fast path, because nearly all objects are ports."""
+    space = Key("Network", spec.network)
+    terms: list[Term] = [(USER, space)]
+    if spec.security_groups:
+        terms += [(GROUPED, space), *((USER, group) for group in _groups(spec.security_groups))]
+        terms += [(MEMBER, group, space) for group in spec.security_groups]
+    if spec.holders:
+        terms += [(USER, Key("Port", holder)) for holder in spec.holders]
+    if mac := claimed_mac(declared):
+        terms.append((MAC, mac))
+    if address := declared.assigned.address or spec.address:
+        terms.append((ADDRESS, space, parse_address(address)))
     return terms
 
 

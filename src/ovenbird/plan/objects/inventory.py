@@ -12,7 +12,7 @@ module validates nothing; see `ovenbird.plan.admission.admit`.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
 from typing import Protocol, TypeVar, cast
@@ -23,12 +23,16 @@ from ovenbird.plan.objects.index_terms import (
     ADDRESS,
     GROUPED,
     MAC,
+    MEMBER,
     NAT_KINDS,
+    PEER,
     PROBING,
     SEGMENT,
     TRANSLATED,
     USER,
     VLAN_BACKED,
+    WITH_DEFAULT,
+    WITH_MEMBERS,
     Term,
     claims_of,
     terms_of,
@@ -36,6 +40,8 @@ from ovenbird.plan.objects.index_terms import (
 )
 
 S = TypeVar("S", bound=Spec)
+A = TypeVar("A", bound=Hashable)
+R = TypeVar("R")
 _BLOCK_BITS = 12
 _BLOCK = 1 << _BLOCK_BITS
 """Number of addresses in each bitmap used to find a free address: one Python int of 512 bytes."""
@@ -74,6 +80,15 @@ class InventoryView(Protocol):
     def grouped_ports(self, network: Key) -> AbstractSet[Key]:
         """Return the Ports of a Network that name security groups of their own."""
 
+    def networks_with_group(self, group: str) -> AbstractSet[Key]:
+        """Return the Networks that have a security group as their default, or a port that names it."""
+
+    def groups_with_peer(self, group: str) -> AbstractSet[Key]:
+        """Return the SecurityGroups whose rules name a group as a peer, which may include that group."""
+
+    def memoized(self, compute: Callable[[InventoryView, A], R], argument: A) -> R:
+        """Return the result of a function, which is kept until an object changes."""
+
     def lowest_free(self, network: Key, ranges: Iterable[Range]) -> int | None:
         """Return the first unclaimed address, searching the ranges in order."""
 
@@ -95,6 +110,8 @@ class InventoryView(Protocol):
 
 class _Indexed(ABC):
     """Implements the queries and index maintenance on top of abstract storage for objects, indexes and bitmaps."""
+
+    _results: dict[tuple[object, Hashable], object]
 
     @abstractmethod
     def get(self, key: Key) -> Declared | None: ...
@@ -134,6 +151,7 @@ class _Indexed(ABC):
         old = self.get(key)
         if old is new:
             return
+        self._results.clear()
         if old is None and new is not None and key[0] not in NAT_KINDS:
             self._insert(key, new)
             return
@@ -148,11 +166,11 @@ class _Indexed(ABC):
         for term in before:
             if term not in after:
                 self._discard(term, key)
-                self._sync_bitmap(term)
+                self._sync(term)
         for term in after:
             if term not in before:
                 self._add(term, key)
-                self._sync_bitmap(term)
+                self._sync(term)
         for port in ports:
             self._index_translated(port, present=True)
 
@@ -163,6 +181,8 @@ class _Indexed(ABC):
             self._add(term, key)
             if term[0] is ADDRESS:
                 self._mark_used(term)
+            elif term[0] is MEMBER:
+                self._sync(term)
         if key[0] == "Port":
             self._index_translated(key, present=True)
 
@@ -170,6 +190,7 @@ class _Indexed(ABC):
         self, key: Key, declared: Declared, space: Key, address: int, *, took_address: bool, took_mac: bool
     ) -> None:
         """Store an object whose only change is a newly allocated IP address, MAC address, or both."""
+        self._results.clear()
         self._store(key, declared)
         if took_mac:
             self._add((MAC, declared.assigned.mac), key)
@@ -197,8 +218,11 @@ class _Indexed(ABC):
             change = self._add if present else self._discard
             change((TRANSLATED, Key("Network", declared.spec.network)), port)
 
-    def _sync_bitmap(self, term: Term) -> None:
-        """Update the bitmap of used addresses after the claimants of an address have changed."""
+    def _sync(self, term: Term) -> None:
+        """Update the networks of a group, or the bitmap of used addresses, after the members of a term have changed."""
+        if term[0] == MEMBER:
+            _, group, network = cast("tuple[str, str, Key]", term)
+            (self._add if self._members(term) else self._discard)((WITH_MEMBERS, group), network)
         if term[0] != ADDRESS:
             return
         _, space, number = cast("tuple[str, Key, int]", term)
@@ -232,6 +256,17 @@ class _Indexed(ABC):
 
     def grouped_ports(self, network: Key) -> AbstractSet[Key]:
         return self._members((GROUPED, network))
+
+    def networks_with_group(self, group: str) -> AbstractSet[Key]:
+        return self._members((WITH_MEMBERS, group)) | self._members((WITH_DEFAULT, group))
+
+    def groups_with_peer(self, group: str) -> AbstractSet[Key]:
+        return self._members((PEER, group))
+
+    def memoized(self, compute: Callable[[InventoryView, A], R], argument: A) -> R:
+        if (compute, argument) not in self._results:
+            self._results[compute, argument] = compute(self, argument)
+        return cast("R", self._results[compute, argument])
 
     def networks_on(self, physnet: str, vlan: int | None) -> AbstractSet[Key]:
         return self._members((SEGMENT, physnet, vlan))
@@ -302,6 +337,7 @@ class Inventory(_Indexed):
         self._kinds: dict[str, dict[str, Declared]] = {}
         self._terms: _Members = {}
         self._bitmaps: dict[tuple[Key, int], int] = {}
+        self._results = {}
         self.version = 0
         """Incremented for each object that is stored or removed."""
         for declared in objects:
@@ -361,6 +397,7 @@ class Draft(_Indexed):
         self._added: _Members = {}
         self._removed: dict[Term, set[Key]] = {}
         self._bitmaps: dict[tuple[Key, int], int] = {}
+        self._results = {}
 
     def get(self, key: Key) -> Declared | None:
         """Return the draft's version of the object, or None."""

@@ -32,6 +32,11 @@ def peer_port(network: str, router: str) -> str:
     return f"{network}_to_{router}"
 
 
+def router_of_peer_port(port: str) -> str:
+    """Return the router of a port that `peer_port` has named; "" for another of Ovenbird's ports."""
+    return port.partition("_to_")[2]
+
+
 def localnet_port(network: str) -> str:
     """Return the name of the localnet port of an ExternalNetwork or a VLAN network."""
     return f"{network}_localnet"
@@ -130,6 +135,28 @@ def port_group_name(group: str) -> str:
 def port_group(group: str) -> str:
     """Return the UUID of a SecurityGroup's Port_Group."""
     return row_uuid("Port_Group", group)
+
+
+def scoped_group_name(group: str, scope: Key) -> str:
+    """Return the name of the port group with a SecurityGroup's members behind one Router, or in one Network."""
+    return f"{port_group_name(group)}_{scope.kind}_{scope.name.replace('-', '_')}"
+
+
+@lru_cache(_CACHE_SIZE)
+def scoped_group(group: str, scope: Key) -> str:
+    """Return the UUID of that port group."""
+    return row_uuid("Port_Group", f"{group} {scope}")
+
+
+def dhcp_port(network: str) -> str:
+    """Return the name of the port that has the address of the DHCP server in a Network without a router."""
+    return f"{network}_dhcp"
+
+
+@lru_cache(_CACHE_SIZE)
+def dhcp_group(network: str) -> str:
+    """Return the UUID of the Port_Group with a Network's ACLs for DHCP."""
+    return row_uuid("Port_Group", f"Network/{network} DHCP")
 
 
 @lru_cache(_CACHE_SIZE)

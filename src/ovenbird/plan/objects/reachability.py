@@ -14,7 +14,6 @@ from ovenbird.model.objects.kinds import (
     Network,
     Port,
     Router,
-    SecurityGroup,
 )
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import is_bridged
@@ -50,13 +49,6 @@ def workload_ports(port: str, inventory: InventoryView) -> tuple[str, ...]:
     """Return the ports whose workloads may have a port's address: the holders of a virtual IP, or the port itself."""
     spec = inventory.spec(Port, port)
     return spec.holders if spec and spec.holders else (port,)
-
-
-def groups_referring_to(group: str, inventory: InventoryView) -> list[Key]:
-    """Return the SecurityGroups whose rules name a group as a peer, which may include that group."""
-    key, own = Key("SecurityGroup", group), inventory.spec(SecurityGroup, group)
-    others = [user for user in inventory.users(key) if user.kind == "SecurityGroup"]
-    return sorted([*others, key] if own and group in own.referenced_groups else others)
 
 
 def groups_of(port: Port, network: Network) -> tuple[str, ...]:

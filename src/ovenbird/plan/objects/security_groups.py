@@ -12,7 +12,7 @@ from ovenbird.model.objects.security_groups import ICMP_TYPES, InRule, OutRule, 
 from ovenbird.model.problems import first_few
 from ovenbird.plan.objects.change import Change, Widening
 from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.objects.reachability import groups_of, groups_referring_to
+from ovenbird.plan.objects.reachability import groups_of
 
 Span = tuple[int, int]
 """A half-open range. Services and addresses are each numbered consecutively, so that rules are sets of spans."""
@@ -179,7 +179,7 @@ class _Comparison:
         self._before, self._after = before, after
         self._regrouped = cache(lambda old, new: tuple(self._groups(old, new)))
         self._prefixes = cache(self._prefixes_of)
-        self._trusting = cache(lambda name: groups_referring_to(name, after))
+        self._trusting = cache(lambda name: sorted(after.groups_with_peer(name)))
 
     def messages(self, old: Declared | None, new: Declared) -> Iterator[str]:
         """Yield each way in which the change of one object widens access."""

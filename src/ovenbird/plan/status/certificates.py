@@ -78,7 +78,11 @@ def rejoin_hint(host: str) -> str:
 
 def replace_ca_hint(host: str) -> str:
     """Return the hint for a host whose certificate was not issued by the cluster's current CA."""
-    return f"Run `ovenbird host add {host}` on a central host, then `ovenbird join TOKEN --replace-ca` on {host}"
+    return (
+        f"If {host} was reinstalled and has a cluster of its own, reset it: see `ovenbird docs reset-host`. If it has "
+        f"missed a CA rotation, run `ovenbird host add {host}` on a central host, then `ovenbird join TOKEN "
+        f"--replace-ca` on {host}"
+    )
 
 
 def certificate_problems(

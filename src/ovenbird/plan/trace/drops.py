@@ -43,6 +43,9 @@ def drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inventory
     if step.table.startswith("lr_in_ip_routing"):
         hint = "set `external` on the Router for a default route, or add a static route to `routes`"
         return DropReason("no_route", f"{router} has no route to {flow.target}", hint if is_declared else "")
+    if step.table == "lr_in_policy" and "$sg_" in step.match:
+        message = f"{router} drops packets from outside with the address {flow.source}, which a group names as a peer"
+        return DropReason("forged_source", message, "from behind the same router, connect to the internal address")
     if why := _at_internal_balancer(step, flow, view) or not_balanced(flow, view):
         return why
     if step.is_expired or is_looping(earlier):

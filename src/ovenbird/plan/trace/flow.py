@@ -12,7 +12,7 @@ from ipaddress import ip_address, ip_network
 
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
-from ovenbird.plan.northbound.network import router_port_mac
+from ovenbird.plan.northbound.dhcp import router_port_mac
 from ovenbird.plan.northbound.reply_routes import target_address
 from ovenbird.plan.northbound.virtual_ips import held_addresses
 from ovenbird.plan.objects import names

@@ -6,8 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from ovenbird.model.objects.kinds import Network, Port, SecurityGroup
 from ovenbird.model.objects.security_groups import Rule
-from ovenbird.plan.northbound.security_groups import matches
-from ovenbird.plan.objects import names
+from ovenbird.plan.northbound.security_groups import rules_by_match
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import groups_of
 from ovenbird.plan.trace.flow import DropReason, Flow
@@ -48,10 +47,12 @@ def allowed_by(step: Step, view: InventoryView) -> str:
     """Describe the rule that allowed a packet in an ACL table, or return "" if no rule was needed."""
     is_inward = step.table.startswith("ls_out")
     for group in _groups(step.outport if is_inward else step.inport, view) or ():
-        for rule in _rules(group, view, is_inward=is_inward):
-            side = "src" if is_inward else "dst"
-            if any(f"@{names.port_group_name(group)} && {match})" in step.match for match in matches((rule,), side)):
-                return f"allowed by SecurityGroup/{group}, {'in' if is_inward else 'out'}: {rule_text(rule)}"
+        spec = view.spec(SecurityGroup, group)
+        for match, label in rules_by_match(group, spec, view).items() if spec else ():
+            if f"{match})" in step.match:
+                direction, number = label.split()
+                rule = _rules(group, view, is_inward=is_inward)[int(number) - 1]
+                return f"allowed by SecurityGroup/{group}, {direction}: {rule_text(rule)}"
     return ""
 
 

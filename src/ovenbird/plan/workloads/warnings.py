@@ -9,7 +9,8 @@ from ovenbird.model.addresses import geneve_mtu
 from ovenbird.model.errors import Problem
 from ovenbird.model.objects.kinds import Network, Port
 from ovenbird.model.problems import first_few
-from ovenbird.plan.northbound.network import DHCP_LEASE_S, Advertised, advertised
+from ovenbird.plan.northbound.dhcp import DHCP_LEASE_S
+from ovenbird.plan.northbound.network import Advertised, advertised
 from ovenbird.plan.objects.change import Admission, new_underlay_mtu
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import CompileContext
@@ -83,7 +84,7 @@ _LABELS = {
     "prefix": "the IPv6 prefix",
 }
 """An option without a label is shown by its name in OVN."""
-_IGNORED4 = frozenset(("server_mac", "lease_time"))
+_IGNORED4 = frozenset(("server_mac", "lease_time", "classless_static_route"))
 _IGNORED6 = frozenset(
     ("server_id", "dhcpv6_stateless", "address_mode", "send_periodic", "max_interval", "mtu", "rdnss")
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -10,8 +11,10 @@ import pytest
 from tests.lab.cluster.datagrams import AAAA, PTR, Datagram, echoing, query, responders
 from tests.lab.cluster.site import OUTSIDE, Site, own_address6
 from tests.lab.cluster.workloads.security_groups_support import attach
+from tests.lab.workloads.internal_load_balancers_support import capabilities_of
 from tests.waiting import eventually_sync
 
+from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird_lab.lab.node import Node, Workload
 
@@ -59,16 +62,22 @@ INTERNAL, PUBLIC = query("member.zone.example"), query("www.example.org")
 def zone(whole: Site) -> Iterator[Site]:
     """A network with a domain. Its workloads "ns" and "shut" and the outside have servers on port 53."""
     with ExitStack() as stack:
-        whole.apply(DECLARED)
+        whole.apply(DECLARED if has_groups(whole) else re.sub(r", security_groups: \[.*?\]", "", DECLARED))
         stack.callback(whole.delete, *(document.key for document in parse_documents(DECLARED, "test")))
         for port in WHERE:
             stack.callback(whole.api.delete, f"/v1/attachments/{port}")
         attach(whole, WHERE)
-        for name, ports in {"ns": (53,), "shut": (53, 161, 5353), "outside": (53,)}.items():
+        filtered = {"shut": (53, 161, 5353)} if has_groups(whole) else {}
+        for name, ports in {"ns": (53,), "outside": (53,), **filtered}.items():
             stack.enter_context(echoing(place(whole, name), *ports))
         for name in WHERE:
             address6(whole, name)
         yield whole
+
+
+def has_groups(site: Site) -> bool:
+    """Whether this OVN can have security groups in a network with a domain."""
+    return capabilities_of(site.central()).marks_dns_responses
 
 
 def place(site: Site, name: str) -> Node | Workload:
@@ -126,13 +135,12 @@ def test_workloads_with_groups_get_responses_from_ovn_and_from_servers(zone: Sit
     expect(zone, {"shut": cases})
 
 
-def test_source_port_53_bypasses_groups_only_where_check_says_so(zone: Site) -> None:
-    def probing(high_port: str) -> dict[Datagram, str]:
-        return {
-            Datagram(address, port, PUBLIC, source_port=53): high_port if port == 5353 else "nobody"
-            for address in (SHUT, address6(zone, "shut"))
-            for port in (53, 161, 5353)
-        }
-
-    routed = "server" if "dns.source_port" in findings(zone) else "nobody"
-    expect(zone, {"member": probing("nobody"), "neighbor": probing(routed)})
+def test_source_port_53_passes_no_group(zone: Site) -> None:
+    if not has_groups(zone):
+        with pytest.raises(UserError) as refused:
+            zone.apply(DECLARED)
+        assert "from port 53" in refused.value.problems[0].message
+        return
+    targets = ((address, port) for address in (SHUT, address6(zone, "shut")) for port in (53, 161, 5353))
+    probes = {Datagram(*target, PUBLIC, source_port=53): "nobody" for target in targets}
+    expect(zone, {"member": probes, "neighbor": probes})

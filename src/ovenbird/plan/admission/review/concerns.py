@@ -9,6 +9,7 @@ from ovenbird.model.objects.kinds import Declared
 from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.host_addresses import HostAddresses
 from ovenbird.plan.capabilities import BASELINE, Capabilities
+from ovenbird.plan.northbound.foreign_addresses import ForeignAddresses
 from ovenbird.plan.objects.inventory import InventoryView
 
 
@@ -23,6 +24,7 @@ class Site:
     host_addresses: HostAddresses = field(default_factory=dict)
     host_vlans: Mapping[str, str] = field(default_factory=dict)
     """`PHYSNET:VLAN` -> an interface of a host in that VLAN, such as "tunnels on h1"."""
+    foreign: ForeignAddresses = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

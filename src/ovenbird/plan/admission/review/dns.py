@@ -1,4 +1,4 @@
-"""Warnings about the limits of OVN's DNS responder that `plan.northbound.dns` cannot remove."""
+"""The limits of OVN's DNS responder that `plan.northbound.dns` cannot remove."""
 
 from __future__ import annotations
 
@@ -37,8 +37,9 @@ def domain_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
     if has_groups and not is_isolated and not site.capabilities.marks_dns_responses:
         yield Concern(
             rule="dns.source_port",
-            message=f"with a domain, UDP packets from port 53 of machines outside the network reach the workloads' "
-            f"ports {FIRST_CLIENT_PORT} and above regardless of security groups",
+            message=f"with a domain, UDP packets from port 53 of machines outside the network would reach the "
+            f"workloads' ports {FIRST_CLIENT_PORT} and above regardless of security groups",
             places=places,
             hint="this OVN version takes them for DNS responses; upgrade to OVN 25.03 or later, or remove 'domain'",
+            is_refused=True,
         )

@@ -14,6 +14,7 @@ from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, Network
 from ovenbird.plan.admission.findings import Findings
 from ovenbird.plan.admission.review.concerns import Concern, Rule, Site
 from ovenbird.plan.admission.review.dns import domain_concerns
+from ovenbird.plan.admission.review.foreign_ports import address_of_foreign_port
 from ovenbird.plan.admission.review.host_networks import address_of_host, network_of_hosts
 from ovenbird.plan.admission.review.ignored_fields import ignored_fields
 from ovenbird.plan.admission.review.paths import (
@@ -43,12 +44,13 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
         physical_machines,
         network_path_mtu,
         address_of_host,
+        address_of_foreign_port,
         network_of_hosts,
     ),
-    "Router": (ignored_fields, route_concerns, address_of_host),
-    "Port": (ignored_settings, differing_holders, migration_without_tls, address_of_host),
-    "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu, address_of_host),
-    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host, balancer_in_vlan, blocked_targets),
+    "Router": (ignored_fields, route_concerns, address_of_host, address_of_foreign_port),
+    "Port": (ignored_settings, differing_holders, migration_without_tls, address_of_host, address_of_foreign_port),
+    "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu, address_of_host, address_of_foreign_port),
+    "LoadBalancer": (ipv6_to_virtual_ip, address_of_host, address_of_foreign_port, balancer_in_vlan, blocked_targets),
 }
 """The rules for each kind."""
 

@@ -9,7 +9,6 @@ from ovenbird.plan.admission.findings import FieldRef
 from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
-from ovenbird.plan.objects.reachability import groups_referring_to
 from ovenbird.plan.objects.virtual_ips import common_groups, groups_by_holder, ports_in_group, virtual_ips_of
 
 _IGNORED = {
@@ -52,7 +51,7 @@ def differing_holders(declared: Declared, site: Site) -> Iterator[Concern]:
         return  # see `ignored_settings`
     by_holder, common = groups_by_holder(spec, network, view), common_groups(spec, network, view)
     for group in sorted({group for groups in by_holder.values() for group in groups}.difference(common)):
-        if referrers := groups_referring_to(group, view):
+        if referrers := sorted(view.groups_with_peer(group)):
             lacking = ", ".join(f"Port/{name}" for name, groups in by_holder.items() if group not in groups)
             yield Concern(
                 rule="virtual_ip.holders_differ",
