@@ -125,6 +125,13 @@ def test_groups_of_a_port_override_those_of_its_network(nb: NbMemory) -> None:
     }
 
 
+def test_deleted_port_is_removed_from_its_groups(nb: NbMemory) -> None:
+    """ovsdb-server does not always do that, and a later port of the same name would be a member."""
+    steps = plan_for(nb, *(item for item in OBJECTS if item is not VM1), owners=[VM1.key]).steps
+    left = {step.uuid for step in steps if isinstance(step, Mutate) and vm1() in step.delete}
+    assert left > {port_group("web-1"), dhcp_group("blue")}
+
+
 def vm1() -> str:
     return row_uuid("Logical_Switch_Port", "vm1")
 

@@ -203,9 +203,9 @@ class _Differ:
         for user in self._actual.referrers(row.uuid):
             if user.column in MEMBER_SETS.get(user.table, ()) and user.uuid not in self._obsolete:
                 self._mutation(user)[1].add(row.uuid)
-        for place in self._actual.lists(row.uuid) if row.table in ("DNS", "Load_Balancer") else ():
-            # Remove the reference explicitly. If the server drops it while a port is deleted, ovn-northd 25.03 misses
-            # the change and keeps the DNS record.
+        for place in self._actual.lists(row.uuid):
+            # ovsdb-server keeps a weak reference to a deleted row if the transaction also removes another from that
+            # set. If it does drop a DNS record's, ovn-northd 25.03 misses the change.
             if place.uuid not in self._obsolete and self._ours(place):
                 self._mutation(place)[1].add(row.uuid)
         if row.table in CHILD_SETS or row.table in ROOT_CHILD_TABLES:
@@ -254,7 +254,7 @@ class _Differ:
     def _ensure_listed(self, row: NbRow) -> None:
         """Ensure that the row is in the sets of `row.listed` and in no other such set that Ovenbird owns."""
         wanted = {Holder(place.table, place.uuid, place.column) for place in row.listed}
-        have = set() if row.uuid in self._inserts else set(self._actual.lists(row.uuid))
+        have = set(self._actual.lists(row.uuid))  # a new row can inherit the references to its predecessor
         for place in sorted(wanted - have):
             if place.uuid in self._inserts:
                 self._folded.setdefault(place.uuid, {}).setdefault(place.column, []).append(row.uuid)

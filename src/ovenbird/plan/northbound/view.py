@@ -46,7 +46,7 @@ LISTS: dict[str, dict[str, str]] = {
     "Port_Group": {"ports": "Logical_Switch_Port"},
     "Logical_Switch": {"dns_records": "DNS", "load_balancer": "Load_Balancer"},
 }
-"""Sets of weak references (`NbRow.listed`). The server removes a deleted row from them automatically."""
+"""Sets of weak references (`NbRow.listed`)."""
 
 REFERENCES: dict[str, dict[str, str]] = {
     "Logical_Switch": {"copp": "Copp"},
