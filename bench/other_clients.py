@@ -60,7 +60,7 @@ class BareClient:
             if self._connection is not None and self._write(self._connection):
                 self.acknowledged_s.append(time.monotonic())
                 return
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass
         if self._connection is not None:
             self._connection.close()

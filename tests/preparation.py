@@ -30,13 +30,10 @@ from tests.hosts.package_upgrade_support import BEFORE_RELEASE, EARLIER, LAST_RE
 from tests.hosts.pair import packages_of
 from tests.hosts.upgrade_support import NEXT
 from tests.interfaces.monitoring.dashboard_support import grafana_types
-from tools import libraries
-from tools.package import PYTHON
-from tools.release import TARGETS
 
 
 def _host(release: str, *further: str) -> object:
-    return build(release), root_with_all(release, *further)
+    return build(), root_with_all(release, *further)
 
 
 def _pair(release: str) -> object:
@@ -50,7 +47,7 @@ def _install_mkdocs() -> object:
 _HOSTS: Mapping[str, Callable[[str], object]] = {
     "access databases debian_service machine priority reset": lambda _: _host("bookworm"),
     "adoption take_over": lambda _: _host("trixie"),
-    "adoption_clouds incus_ovn neutron": lambda _: (build(foreign_routers.RELEASE), foreign_routers.root()),
+    "adoption_clouds incus_ovn neutron": lambda _: (build(), foreign_routers.root()),
     "containers": lambda _: _host("trixie", *containers_support.PACKAGES),
     "conversion failover_times manual pacemaker production_layout": lambda _: _pair("bookworm"),
     "debian13": lambda _: root_with_tools("trixie"),
@@ -63,18 +60,18 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "host_network_firewall": lambda release: [_host(release, *SSH_ON_ETH0, *more) for more in ((), PACEMAKER)],
     "host_network_managers": lambda release: [_host(release, *one.packages) for one in MANAGERS.values()],
     "ipsec": lambda _: [_host(release, *further) for release, further in ipsec_support.INSTALLED.items()],
-    "other_systems wheel": lambda _: (_host("bookworm"), wheels("bookworm")),
+    "other_systems wheel": lambda _: (_host("bookworm"), wheels()),
     "pacemaker_commands": lambda _: root_with("bookworm", *PACEMAKER_TOOLS),
-    "package": lambda release: (build(release), root_of(release)),
+    "package": lambda release: (build(), root_of(release)),
     "release": lambda _: (
-        [libraries.installed(PYTHON[target]) for target in TARGETS],
+        build(),
         root_with_file("trixie", of_commit(BEFORE_RELEASE, "trixie")),
         root_with_downloads("trixie", *containers_support.LXC),
     ),
-    "package_contents": lambda release: (build(release), root_with(release, *TOOLS)),
-    "package_upgrade": lambda release: (build(release), root_with_file(release, of_commit(EARLIER, release))),
-    "tutorial": lambda _: (build("trixie"), root_of("trixie")),
-    "upgrade": lambda release: (build(release), build(NEXT[release]), root_to_upgrade(release, NEXT[release])),
+    "package_contents": lambda release: (build(), root_with(release, *TOOLS)),
+    "package_upgrade": lambda release: (build(), root_with_file(release, of_commit(EARLIER, release))),
+    "tutorial": lambda _: (build(), root_of("trixie")),
+    "upgrade": lambda release: (build(), root_to_upgrade(release, NEXT[release])),
 }
 NEEDS: Mapping[str, Callable[[str], object]] = {
     **{f"tests/hosts/test_{name}.py": need for names, need in _HOSTS.items() for name in names.split()},

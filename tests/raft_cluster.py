@@ -77,7 +77,7 @@ class Member:
             return ""
         try:
             return run("ovs-appctl", "-T", "2", "-t", str(self.control), "cluster/status", self.database)
-        except (subprocess.CalledProcessError, subprocess.TimeoutExpired):
+        except subprocess.CalledProcessError, subprocess.TimeoutExpired:
             return ""
 
     @property

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import ctypes
+import os
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -21,20 +21,18 @@ from ovenbird.plan.replication.entries import RouterPort, Selection
 ACTIVE, STANDBY = 2, 12
 PORT = RouterPort(name="gw", router_names=("r",), ingress=Ingress(1, 1, ""))
 TABLE = KernelConntrack()
-_CLONE_NEWNET = 0x40000000
 
 
 @contextlib.contextmanager
 def own_namespace():
     """Move this thread into a new network namespace."""
-    libc = ctypes.CDLL(None)
     with Path("/proc/self/ns/net").open() as outside:
-        assert libc.unshare(_CLONE_NEWNET) == 0
+        os.unshare(os.CLONE_NEWNET)
         try:
             enable_events()
             yield
         finally:
-            libc.setns(outside.fileno(), _CLONE_NEWNET)
+            os.setns(outside, os.CLONE_NEWNET)
 
 
 class Gateway:

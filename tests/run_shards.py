@@ -69,9 +69,6 @@ class Job:
 
 
 CHECKS = Job("checks", ("sh", "-c", "scripts/check && scripts/docs"))
-OTHER_PYTHON = Job(
-    "other-python", ("env", f"PYTEST_ADDOPTS=--junitxml={REPORTS}/other-python.xml", "scripts/test-python")
-)
 _TRY_ROOT = (
     f"scripts/setup {' '.join(MACHINE_PACKAGES)} && {shlex.quote(sys.executable)} -m tests.hosts.inside --version"
 )
@@ -283,7 +280,7 @@ def test(arguments: tuple[str, ...], ovn: str | None) -> None:
     pure = [shard for shard in shards if shard.paths == ("tests/core/",)]
     run.run([DEBIAN_13, CHECKS, *(job_of(shard, options) for shard in pure)])
     if not run.has_failed:
-        run.run([*(job_of(shard, options) for shard in runnable(shards) if shard not in pure), OTHER_PYTHON])
+        run.run([job_of(shard, options) for shard in runnable(shards) if shard not in pure])
     unmeasured = f"; {run.counts['not measured']} NOT MEASURED" if run.counts["not measured"] else ""
     click.echo(
         f"scripts/test {'FAILED' if run.has_failed else 'took'} {minutes(time.monotonic() - began_s)}{unmeasured}"

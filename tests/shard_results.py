@@ -58,7 +58,7 @@ def save(shard: str, result: Result) -> None:
 def load(shard: str) -> Result | None:
     try:
         return Result(**json.loads((REPORTS / f"{shard}.json").read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
 
 

@@ -247,7 +247,7 @@ OTHERS = (
     Shard(name="alerts-gateways", paths=("tests/alerts/",), cases=("[gateways-",)),
     Shard(name="alerts-databases", paths=("tests/alerts/",), cases=("[databases-",)),
     _hosts("debian12", "package package_contents", "[bookworm"),
-    _hosts("debian13", "package package_contents", "[trixie"),
+    _hosts("debian13", "package package_contents", "[trixie", "lintian"),
     _hosts("26.03", "package", "[unstable"),
     _hosts("debian13-labs", "debian13"),
     replace(_hosts("debian13-demo", "debian13"), is_quiet=True),

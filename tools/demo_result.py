@@ -36,7 +36,7 @@ def main() -> None:
     text = sys.stdin.read()
     try:
         lines = list(describe(json.loads(text)))
-    except (ValueError, KeyError, IndexError):
+    except ValueError, KeyError, IndexError:
         sys.exit(f"the drill has no result: {text.strip() or 'it printed nothing'}")
     sys.stdout.write("".join(f"{line}\n" for line in lines))
 

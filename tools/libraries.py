@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
-import os
 import platform
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -16,44 +12,39 @@ from importlib.metadata import Distribution
 from pathlib import Path
 
 import click
+from tools import interpreter
 from tools.version import CHECKOUT
 
-CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ovenbird-package"
 APACHE = "The Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0."
-_LICENSE = re.compile("LICEN[CS]E|COPYING|NOTICE")
+_LICENSE = re.compile("LICEN[CS]E|COPYING|COPYRIGHT|NOTICE")
 _PINS = CHECKOUT / "requirements.txt"
 _PIP_S = 1800
 
 
-def directory_of(python: str) -> Path:
-    """Return where `installed` keeps the dependencies for this version of Python."""
-    inputs = repr((_options(python), platform.machine(), platform.libc_ver(), _PINS.read_text("utf-8")))
-    return CACHE / f"python{python}-{hashlib.sha256(inputs.encode()).hexdigest()[:12]}"
+def directory() -> Path:
+    """Return where `installed` keeps the dependencies."""
+    inputs = (_options(), platform.machine(), platform.libc_ver(), _PINS.read_text())
+    return interpreter.CACHE / f"libraries-{interpreter.digest(*inputs)}"
 
 
-def _options(python: str) -> list[str]:
-    wanted = tomllib.loads((CHECKOUT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
-    return ["--no-compile", "--python-version", python, "--only-binary", ":all:", *wanted]
+def _options() -> list[str]:
+    wanted = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["dependencies"]
+    return ["--no-compile", "--python-version", interpreter.VERSION, "--only-binary", ":all:", *wanted]
 
 
-def installed(python: str) -> Path:
-    """Return a directory with Ovenbird's dependencies for this version of Python."""
-    site, options = directory_of(python), _options(python)
-    CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / f"{site.name}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not site.exists():
-            partial = CACHE / f"{site.name}.partial"
-            shutil.rmtree(partial, ignore_errors=True)
-            pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
-            words = [*pip, "--target", str(partial), "--constraint", str(_PINS), *options]
-            if subprocess.run(words, check=False, timeout=_PIP_S).returncode:
-                raise click.ClickException(
-                    f"pip could not download the libraries for Python {python}; its output is above. Check that it "
-                    "reaches a package index, and that requirements.txt has wheels for that Python"
-                )
-            partial.rename(site)
-    return site
+def installed() -> Path:
+    """Return a directory with Ovenbird's dependencies."""
+    return interpreter.cached(directory(), _install)
+
+
+def _install(site: Path) -> None:
+    pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
+    words = [*pip, "--target", str(site), "--constraint", str(_PINS), *_options()]
+    if subprocess.run(words, check=False, timeout=_PIP_S).returncode:
+        raise click.ClickException(
+            "pip could not download the libraries; its output is above. Check that it reaches a package index, and "
+            "that requirements.txt has wheels for this machine"
+        )
 
 
 def oldest_libc(site: Path) -> str:
@@ -63,23 +54,27 @@ def oldest_libc(site: Path) -> str:
 
 
 def versions(site: Path) -> list[tuple[str, str]]:
-    """Return the name and the version of each library, including the OpenSSL that is linked into cryptography."""
+    """Return the name and the version of the interpreter and of each library, including both copies of OpenSSL."""
     found = (Distribution.at(directory).metadata for directory in site.glob("*.dist-info"))
     (binding,) = site.glob("cryptography/hazmat/bindings/_rust*.so")
     openssl = re.search(rb"OpenSSL (\d+\.\d+\.\d+) \d", binding.read_bytes())
     if openssl is None:
         raise SystemExit(f"cannot find the version of OpenSSL in {binding}")
-    return sorted([*((metadata["Name"], metadata["Version"]) for metadata in found), ("OpenSSL", openssl[1].decode())])
+    of_interpreter = ((pin.name, pin.version) for pin in interpreter.pins())
+    linked = ("OpenSSL-in-cryptography", openssl[1].decode())
+    return sorted([*((metadata["Name"], metadata["Version"]) for metadata in found), *of_interpreter, linked])
 
 
 def licenses(site: Path) -> Iterator[str]:
-    """Yield the name and the license texts of each library, for the package's copyright file."""
-    for directory in sorted(site.glob("*.dist-info")):
-        metadata = Distribution.at(directory).metadata
-        title = f"{metadata['Name']} {metadata['Version']}"
-        files = sorted(path for path in directory.rglob("*") if path.is_file() and _LICENSE.match(path.name))
+    """Yield the name and the license texts of the interpreter and of each library, for the copyright file."""
+    directories = {each.name: each for each in sorted((interpreter.installed() / interpreter.LICENSES).iterdir())}
+    for each in sorted(site.glob("*.dist-info")):
+        metadata = Distribution.at(each).metadata
+        directories[f"{metadata['Name']} {metadata['Version']}"] = each
+    for title, place in directories.items():
+        files = sorted(path for path in place.rglob("*") if path.is_file() and _LICENSE.match(path.name))
         if not files:
-            raise SystemExit(f"{title} cannot be bundled: {directory} has no license file")
+            raise SystemExit(f"{title} cannot be bundled: {place} has no license file")
         yield "\n\n".join([f"{title}\n{'=' * len(title)}", *map(_license, files)])
 
 

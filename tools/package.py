@@ -1,6 +1,6 @@
-"""Builds the wheel and the Debian packages.
+"""Builds the wheel and the Debian package.
 
-Each package has its own virtual environment, so installing it downloads only Debian packages.
+The package carries its own interpreter and libraries, so it fits every Debian release (ADR 0065).
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ import math
 import os
 import shutil
 import subprocess
-import sysconfig
 import tempfile
 import tomllib
 import zipfile
@@ -23,15 +22,13 @@ from typing import Any
 
 import click
 from hatchling.builders.wheel import WheelBuilder
-from tools import libraries
+from tools import interpreter, libraries
 from tools.man_page import man_page
 from tools.version import CHECKOUT, build_time
 
 from ovenbird.cli.completion import script
 from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 
-PYTHON = {"deb12": "3.11", "py3.12": "3.12", "deb13": "3.13", "py3.14": "3.14", "py3.15": "3.15"}
-"""A package fits every Debian-family system with that Python."""
 _UNITS = Path("/usr/lib/systemd/system")
 _DOC = Path("/usr/share/doc/ovenbird")
 _COMPLETIONS = {
@@ -46,15 +43,14 @@ class Build:
     """The build of one Debian package."""
 
     wheel: Path
-    release: str
     root: Path
     libraries: Path
     time: datetime
 
     @property
     def version(self) -> str:
-        """The wheel's version, with the Debian release appended."""
-        return f"{self.wheel.name.split('-')[1]}+{self.release}"
+        """The wheel's version."""
+        return self.wheel.name.split("-")[1]
 
     def place(self, path: Path | str) -> Path:
         """Return the path of an installed file within the package's tree, and create its directory."""
@@ -70,32 +66,22 @@ class Build:
 
 
 @click.command()
-@click.argument("targets", nargs=-1, type=click.Choice(["wheel", *PYTHON]))
+@click.argument("targets", nargs=-1, type=click.Choice(["wheel", "deb"]))
 @click.option("--directory", default="dist", show_default=True, type=click.Path(file_okay=False, path_type=Path))
 def main(targets: tuple[str, ...], directory: Path) -> None:
-    """Build the wheel and the packages for Debian 12, 13 and this system, or the given targets, and print the paths.
+    """Build the wheel and the Debian package, or the given target, and print the paths.
 
     Each build replaces earlier builds of the same target in the directory.
     """
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
         wheel = build_wheel(Path(work))
-        for target in dict.fromkeys(targets or ("wheel", "deb12", "deb13", *_for_this_system())):
-            if target == "wheel":
-                built, pattern = wheel, "ovenbird-*.whl"
-            else:
-                built = build_package(wheel, target, Path(work))
-                pattern = f"ovenbird_*+{built.name.partition('+')[2]}"
+        for target in dict.fromkeys(targets or ("wheel", "deb")):
+            built = wheel if target == "wheel" else build_package(wheel, Path(work))
+            pattern = "ovenbird-*.whl" if target == "wheel" else f"ovenbird_*_{built.name.rpartition('_')[2]}"
             for earlier in directory.glob(pattern):
                 earlier.unlink()
             click.echo(shutil.copy(built, directory))
-
-
-def _for_this_system() -> list[str]:
-    python = sysconfig.get_python_version()  # scripts/setup uses the system's
-    if python not in PYTHON.values():
-        click.echo(f"warning: no package fits this system's Python {python}; install the wheel", err=True)
-    return [target for target, version in PYTHON.items() if version == python]
 
 
 def contact() -> tuple[str, str]:
@@ -118,9 +104,9 @@ def build_wheel(directory: Path) -> Path:
     return Path(wheel)
 
 
-def build_package(wheel: Path, target: str, work: Path) -> Path:
-    """Build a Debian package in a scratch directory. The same sources give the same bytes."""
-    build = Build(wheel, target, work / target, libraries.installed(PYTHON[target]), build_time())
+def build_package(wheel: Path, work: Path) -> Path:
+    """Build the Debian package in a scratch directory. The same sources give the same bytes."""
+    build = Build(wheel, work / "deb", libraries.installed(), build_time())
     _install_python(build)
     for path, text in files(f"{PACKAGE_HOME}/bin/python3", PACKAGE_HOME, _UNITS).items():
         build.write(path, text, executable=is_program(path))
@@ -141,18 +127,21 @@ def build_package(wheel: Path, target: str, work: Path) -> Path:
 
 
 def _install_python(build: Build) -> None:
-    python = PYTHON[build.release]
-    site = build.place(PACKAGE_HOME / f"lib/python{python}/site-packages")
-    shutil.copytree(build.libraries, site)
+    home = build.place(PACKAGE_HOME)
+    for_developers = shutil.ignore_patterns("__pycache__", "ensurepip", "venv", Path(interpreter.LICENSES).name)
+    shutil.copytree(interpreter.installed(), home, symlinks=True, ignore=for_developers)
+    binaries = [(home / "bin/python3").resolve(), *sorted(home.rglob("*.so*"))]
+    _run("strip", "--strip-unneeded", "--remove-section=.comment", *binaries)
+    for library in binaries[1:]:
+        library.chmod(0o644)
+    site = home / interpreter.LIBRARY / "site-packages"
+    shutil.copytree(build.libraries, site, dirs_exist_ok=True)
     shutil.rmtree(site / "bin", ignore_errors=True)
     for record in site.glob("*.dist-info/RECORD"):  # the deleted scripts named the Python that installed them
         lines = record.read_text("utf-8").splitlines(keepends=True)
         record.write_text("".join(line for line in lines if not line.startswith("../")), "utf-8")
     with zipfile.ZipFile(build.wheel) as archive:
         archive.extractall(site)
-    settings = f"home = /usr/bin\ninclude-system-site-packages = false\nversion = {python}\n"
-    build.write(PACKAGE_HOME / "pyvenv.cfg", settings)
-    build.place(PACKAGE_HOME / "bin/python3").symlink_to(f"../../../bin/python{python}")
 
 
 def _install_documentation(build: Build) -> None:
@@ -170,15 +159,13 @@ def _install_documentation(build: Build) -> None:
 
 
 def _install_control(build: Build, architecture: str) -> None:
-    python = PYTHON[build.release]
-    major, minor = python.split(".")
-    of_libraries = f"libc6 (>= {libraries.oldest_libc(build.libraries)}), libgcc-s1"
     values = {
         "@VERSION@": build.version,
         "@ARCHITECTURE@": architecture,
         "@KIB@": str(sum(map(_size_kib, build.root.rglob("*")))),
         "@MAINTAINER@": _maintainer() + (f"\nHomepage: {homepage}" if (homepage := contact()[1]) else ""),
-        "@PYTHON@": f"python3 (>= {python}), python3 (<< {major}.{int(minor) + 1}), {of_libraries}",
+        # Debian's own Python runs `leave-cluster`, after the package's has been removed.
+        "@PYTHON@": f"libc6 (>= {libraries.oldest_libc(build.libraries)}), libgcc-s1, python3",
     }
     control = _debian("control")
     for name, value in values.items():

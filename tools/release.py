@@ -1,4 +1,4 @@
-"""Cuts a release, and builds its files: the sdist, the wheel, and an apt repository with the packages."""
+"""Cuts a release, and builds its files: the sdist, the wheel, and an apt repository with the package."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import re
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from email.utils import format_datetime
 from pathlib import Path
 
 import click
 from hatchling.builders.sdist import SdistBuilder
-from tools import libraries, package, version
+from tools import interpreter, libraries, package, version
 from tools.version import CHECKOUT
 
-TARGETS = ("deb12", "deb13")
 CHECKSUMS, KEY_FILE = "SHA256SUMS", "ovenbird.asc"
 _UNRELEASED = "## [Unreleased]"
 
@@ -31,6 +31,7 @@ def main(number: str | None, key: str | None, directory: Path) -> None:
     if not all(package.contact()):
         click.echo("warning: pyproject.toml has no maintainer's address or no homepage", err=True)
     if number is not None:
+        require_current(interpreter.pins(), interpreter.latest())
         cut(CHECKOUT, number, datetime.now(UTC))
         click.echo(f"the sources are now release {number}; commit them, and run scripts/release")
         return
@@ -45,6 +46,15 @@ def main(number: str | None, key: str | None, directory: Path) -> None:
         _build(files, Path(work), key)
         shutil.rmtree(result, ignore_errors=True)
         click.echo(files.rename(result))
+
+
+def require_current(pinned: Iterable[interpreter.Pin], latest: Iterable[interpreter.Pin]) -> None:
+    """Refuse a release with an outdated Python or OpenSSL, because users get their security fixes only from us."""
+    versions = {pin.name: pin.version for pin in pinned if pin.name in ("python", "openssl")}
+    if newer := [f"{pin.name} {pin.version}" for pin in latest if versions.get(pin.name, pin.version) != pin.version]:
+        raise click.ClickException(
+            f"conda-forge has {' and '.join(newer)}: run `python3 -m tools.interpreter --update`, and test that"
+        )
 
 
 def cut(root: Path, number: str, now: datetime) -> None:
@@ -67,15 +77,9 @@ def _build(files: Path, work: Path, key: str | None) -> None:
     files.mkdir()
     list(SdistBuilder(str(CHECKOUT)).build(directory=str(files), versions=["standard"]))
     wheel = package.build_wheel(files)
-    for target in TARGETS:
-        repository = files / "apt" / target
-        repository.mkdir(parents=True)
-        _index(Path(shutil.move(package.build_package(wheel, target, work), repository)), key)
-    bundled = (
-        f"{target} {name} {number}\n"
-        for target in TARGETS
-        for name, number in libraries.versions(libraries.installed(package.PYTHON[target]))
-    )
+    (files / "apt").mkdir()
+    _index(Path(shutil.move(package.build_package(wheel, work), files / "apt")), key)
+    bundled = (f"{name} {number}\n" for name, number in libraries.versions(libraries.installed()))
     (files / "bundled-libraries.txt").write_text("".join(bundled), "utf-8")
     if key is not None:
         (files / KEY_FILE).write_text(_gpg("--armor", "--export", key), "utf-8")

@@ -24,6 +24,7 @@ CHECKOUT = Path(__file__).resolve().parents[1]
 TIME_FORMAT = "%Y%m%d%H%M%S"
 _DIRECTORIES = ("src", "packaging", "docs", "examples", "tools")
 _FILES = (
+    ".python-version",
     "pyproject.toml",
     "requirements.txt",
     "README.md",

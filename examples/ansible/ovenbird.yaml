@@ -1,6 +1,6 @@
 # Creates a cluster from the hosts in the group `ovenbird`. The playbook is idempotent, so the same command also adds a
 # new host or installs a new version of the package:
-#   ansible-playbook -i hosts.yaml ovenbird.yaml -e package="$(realpath dist/ovenbird_*+deb12_amd64.deb)"
+#   ansible-playbook -i hosts.yaml ovenbird.yaml -e package="$(realpath dist/ovenbird_*_amd64.deb)"
 - name: Install the package
   hosts: ovenbird
   become: true

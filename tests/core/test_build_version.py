@@ -38,7 +38,7 @@ def assert_ascending(*versions: str) -> None:
         assert str(Version(newer)) == newer
         assert Version(older) < Version(newer)
         assert is_older(older, newer)
-        subprocess.run(["dpkg", "--compare-versions", f"{older}+deb13", "lt", f"{newer}+deb12"], check=True, timeout=60)
+        subprocess.run(["dpkg", "--compare-versions", f"{older}+deb13", "lt", newer], check=True, timeout=60)
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ The host's eth0 and eth1 are connected to far0 and far1 in a second namespace, w
 
 from __future__ import annotations
 
-import ctypes
 import os
 import re
 import struct
@@ -24,8 +23,6 @@ from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.process.system.links import read_sysctls
 
 ADDRESS, MAC = "10.0.0.2", "02:00:00:00:00:02"
-_CLONE_NEWNET = 0x40000000
-_LIBC = ctypes.CDLL(None)
 _ADVERTISE = """
 import socket, sys
 sender = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
@@ -128,8 +125,8 @@ def one_nic(root: Path) -> Iterator[OneNic]:
     run.mkdir(parents=True)
     with ExitStack() as stack:
         outside = stack.enter_context(Path("/proc/thread-self/ns/net").open("rb"))
-        assert _LIBC.unshare(_CLONE_NEWNET) == 0
-        stack.callback(_LIBC.setns, outside.fileno(), _CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
+        stack.callback(os.setns, outside, os.CLONE_NEWNET)
         sh(f"ip link set lo up; ovsdb-tool create {run}/conf.db /usr/share/openvswitch/vswitch.ovsschema")
         far = stack.enter_context(_process("unshare", "--net", "sleep", "600", rundir=run))
         server = ("ovsdb-server", "-vconsole:off", f"{run}/conf.db", f"--remote=p{layout.ovs_socket}")

@@ -120,7 +120,7 @@ class Site:
         control = f"{self.layout(name).database_run(database)}.ctl"
         try:
             return parse_raft_status(await unixctl(control, "cluster/status", database.value, timeout_s=2))
-        except (OvsdbError, OSError):
+        except OvsdbError, OSError:
             return None
 
     async def is_whole(self) -> bool:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.pair import packages_of
 from tests.hosts.trio import UPLINKS, Trio
@@ -19,12 +18,11 @@ RISK = ("--accept-risk", "two-actives")
 
 
 @contextmanager
-def create_cluster(release: str, packages: Packages, disks: Path, wires: Wires, *init_options: str) -> Iterator[Trio]:
+def create_cluster(release: str, package: Path, disks: Path, wires: Wires, *init_options: str) -> Iterator[Trio]:
     """Create the cluster with the CLI. The third machine is the witness, unless the risk of split brain is accepted.
 
     `init_options` are further arguments for `ovenbird init`.
     """
-    package = packages(release)
     made = Trio(release, package, disks, wires, packages_of(release))
     try:
         made.boot()

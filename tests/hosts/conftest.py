@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages, build
+from tests.hosts.debs import build
 from tests.hosts.wires import Wires
 
 
@@ -32,6 +32,6 @@ def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def packages() -> Packages:
-    """A function that returns this checkout's package for a Debian release."""
-    return build
+def package() -> Path:
+    """This checkout's Debian package."""
+    return build()

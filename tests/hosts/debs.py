@@ -6,33 +6,30 @@ import functools
 import os
 import subprocess
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 
 from tests.cache import CACHE, CHECKOUT, cached, digest, remove_unused
-from tests.hosts.images import PYTHON, chosen
-from tools import libraries
+from tools import interpreter, libraries
 from tools.version import build_version, sources
 
 SUFFIXES = {"bookworm": "deb12", "trixie": "deb13", "unstable": "py3.14", "experimental": "py3.14"}
-Packages = Callable[[str], Path]
-"""Returns this checkout's package for a Debian release: `packages("bookworm")`."""
+"""Up to version 0.2.0, each Debian release had a package of its own."""
 _FAST = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 
 
 @functools.cache
-def build(release: str) -> Path:
+def build() -> Path:
     """Return this checkout's package, which is built once for each state of the sources."""
-    release = chosen(release)
 
     def create(directory: Path) -> None:
         remove_unused("build-")
-        words = [CHECKOUT / "scripts" / "package", "--directory", directory, SUFFIXES[release]]
+        words = [CHECKOUT / "scripts" / "package", "--directory", directory, "deb"]
         subprocess.run(words, stdout=subprocess.DEVNULL, check=True, timeout=3000, env=os.environ | _FAST)
 
     contents = (path.read_bytes() for path in sorted(sources(CHECKOUT)) if path.is_file())
-    name = f"build-{release}-{digest(build_version(), *contents)}"
-    (package,) = cached(name, create, needs_network=not libraries.directory_of(PYTHON[release]).exists()).iterdir()
+    name = f"build-{digest(build_version(), *contents)}"
+    is_fetched = libraries.directory().exists() and interpreter.directory().exists()
+    (package,) = cached(name, create, needs_network=not is_fetched).iterdir()
     return package
 
 
@@ -57,4 +54,4 @@ def _build_commit(commit: str, release: str, package: Path) -> None:
 def version_of(package: Path) -> str:
     """Return the version that the package's `ovenbird` reports."""
     field = subprocess.check_output(["dpkg-deb", "--field", package, "Version"], text=True, timeout=60)
-    return field.partition("+")[0]
+    return field.strip().partition("+")[0]

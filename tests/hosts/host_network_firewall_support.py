@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import UNDERLAY, Wires
@@ -26,7 +25,7 @@ SSH_ON_ETH0 = {
 
 
 @pytest.fixture
-def boot(disks: Path, wires: Wires, packages: Packages, request: pytest.FixtureRequest) -> Iterator[Boot]:
+def boot(disks: Path, wires: Wires, package: Path, request: pytest.FixtureRequest) -> Iterator[Boot]:
     """A function that boots one machine for each given firewall. Only a stand-in for SSH is open, on eth0."""
     made: list[Machine] = []
     release = request.config.getoption("--release")
@@ -36,7 +35,7 @@ def boot(disks: Path, wires: Wires, packages: Packages, request: pytest.FixtureR
         root = root_with_all(release, *SSH_ON_ETH0, *(PACEMAKER if has_pacemaker else ()))
         for number in range(1, len(firewalls) + 1):
             disk = disks / f"firewall-{number}"
-            made.append(machine := Machine(f"h{number}", 60 + number, root, disk, wires, installed=packages(release)))
+            made.append(machine := Machine(f"h{number}", 60 + number, root, disk, wires, installed=package))
             machine.write("/etc/systemd/system/greet.socket", SSH_SOCKET)
             machine.write("/etc/systemd/system/greet@.service", "[Service]\nExecStart=true\n")
             machine.power_on()

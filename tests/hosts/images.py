@@ -16,8 +16,6 @@ from pathlib import Path
 
 from tests.cache import CHECKOUT, cached, digest
 
-PYTHON = {"bookworm": "3.11", "trixie": "3.13", "unstable": "3.14", "experimental": "3.14"}
-"""The Python version of each Debian suite."""
 SUPPORTED = ("bookworm", "trixie")
 SUITES = {"23.03": "bookworm", "25.03": "trixie", "26.03": "unstable", "26.09": "experimental"}
 """The suite that has each tested release of OVN."""

@@ -66,7 +66,7 @@ def main(tests: list[str]) -> int:
         for part in ("disk", "work", "root", "labs"):
             (directory / part).mkdir()
         (directory / "disk").chmod(0o755)
-        copy_checkout(directory / "disk", RELEASE)
+        copy_checkout(directory / "disk")
         (directory / "disk/etc/resolv.conf").touch()  # ip-netns(8) mounts a workload's resolv.conf over it
         inside = ["unshare", "--mount", "sh", "-c", MOUNT_OVERLAY, "sh", str(root), name, *_NSPAWN]
         inside += [

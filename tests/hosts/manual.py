@@ -124,8 +124,6 @@ class Site:
 
     def _run(self, command: Command) -> None:
         text = re.sub(rf"\b({'|'.join(PLACEHOLDERS)})\b", lambda found: self._values[found[1]], command.text)
-        if "+deb12" in self._package.name:  # as the tutorial says
-            text = text.replace("+deb13", "+deb12")
         began_s = time.monotonic()
 
         def run_on(host: str):

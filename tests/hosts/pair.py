@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import sysconfig
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -16,10 +17,12 @@ from threading import Event, Thread
 from typing import Any
 
 from tests.cache import CHECKOUT
+from tests.hosts.checkout import PYTHON, PYTHON_HOME
 from tests.hosts.images import chosen, root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
+from tools import interpreter
 
 from ovenbird.pacemaker.shared import new_shared
 from ovenbird.plan.pacemaker.corosync import corosync_name
@@ -30,7 +33,8 @@ _FENCES = {"bookworm": ("fence-agents", "ipmitool"), "trixie": ("fence-agents-ip
 _STATE = "/run/Stateful-ovenbird-databases.state"
 _MOUNTS = {
     CHECKOUT / "src": "/opt/ovenbird",
-    CHECKOUT / ".venv" / "lib" / "python3.11" / "site-packages": "/opt/site-packages",
+    Path(sysconfig.get_path("purelib")): "/opt/site-packages",
+    interpreter.directory(): PYTHON_HOME,
 }
 _CALL = """
 import asyncio, dataclasses, json, sys
@@ -108,7 +112,7 @@ class Pair:
 
     def call(self, name: str, code: str, **given: Any) -> Any:
         """Run a statement with Ovenbird's code on a machine, and return its result."""
-        words = ("env", "PYTHONPATH=/opt/ovenbird:/opt/site-packages", "python3", "-c", _CALL.replace("CODE", code))
+        words = ("env", "PYTHONPATH=/opt/ovenbird:/opt/site-packages", PYTHON, "-c", _CALL.replace("CODE", code))
         script = 'text="$1"; shift; printf %s "$text" | "$@"'
         output = self.machines[name].do("sh", "-c", script, "sh", json.dumps(given), *words, timeout_s=300)
         return json.loads(output.splitlines()[-1])

@@ -14,7 +14,6 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.trio import UPLINKS, Trio
 from tests.hosts.wires import UNDERLAY, Wires
@@ -43,9 +42,8 @@ def cluster_file(trio: Trio) -> str:
 
 
 @pytest.fixture(scope="module")
-def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+def trio(package: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with the package and a cluster file, and workloads that reach each other."""
-    package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires)
     try:
         for machine in made.all:
@@ -109,7 +107,7 @@ def try_apply(api: Client, body: dict) -> bool:
     """Apply a change, and return whether it was accepted. Repeating it is harmless."""
     try:
         api.post("/v1/apply", body, timeout_s=LONGEST_S)
-    except (Unavailable, Timeout):
+    except Unavailable, Timeout:
         return False
     return True
 

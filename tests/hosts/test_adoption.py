@@ -9,7 +9,6 @@ from itertools import chain
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.foreign_routers import pinging
 from tests.hosts.hand_built import FLOATING, build_by_hand, chassis_name, keys_of
 from tests.hosts.machine import Machine
@@ -50,9 +49,9 @@ def databases(request: pytest.FixtureRequest) -> tuple[str, ...]:
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires, databases: tuple[str, ...]) -> Iterator[Site]:
+def site(package: Path, disks: Path, wires: Wires, databases: tuple[str, ...]) -> Iterator[Site]:
     """The OVN, without Ovenbird."""
-    site = Site(packages("trixie"), disks / f"adopt-{len(databases)}", wires)
+    site = Site(package, disks / f"adopt-{len(databases)}", wires)
     try:
         build_by_hand(site, databases, has_tls=databases == CENTRAL)
         for name in CENTRAL if databases == CENTRAL else ():

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from tests.hosts import foreign_routers
 from tests.hosts.clouds import CHASSIS, PUBLIC, Cloud, Guest, IncusCloud, NeutronCloud
-from tests.hosts.debs import Packages
 from tests.hosts.hand_built import chassis_name
 from tests.hosts.manual import CENTRAL, Site
 from tests.hosts.wires import OUTSIDE, Wires
@@ -111,9 +110,9 @@ def start(cloud: Cloud, wires: Wires) -> Scene:
 
 
 @pytest.fixture(scope="module", params=CLOUDS)
-def running(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Scene]:
+def running(request: pytest.FixtureRequest, package: Path, disks: Path, wires: Wires) -> Iterator[Scene]:
     """The cloud, without Ovenbird."""
-    site = Site(packages(foreign_routers.RELEASE), disks / request.param, wires)
+    site = Site(package, disks / request.param, wires)
     try:
         yield start(CLOUDS[request.param](site), wires)
     finally:

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts.containers_support import PACKAGES
-from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
@@ -73,9 +72,8 @@ DOCUMENT = (CHECKOUT / "docs/how-to/workloads.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture(scope="module")
-def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
+def host(package: Path, disks: Path, wires: Wires) -> Iterator[Machine]:
     """A single-host cluster with Incus, LXC, the image and the ports. Its uplink NIC is in a Linux bridge."""
-    package = packages("trixie")
     made = Machine("h1", 1, root_with_all("trixie", *PACKAGES), disks / "incus", wires, installed=package)
     try:
         made.boot()

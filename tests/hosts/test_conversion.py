@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.pair import packages_of
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
@@ -24,9 +23,8 @@ CHANGE_S = 600
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three central hosts with Raft, and workloads."""
-    package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires, packages_of("bookworm"))
     try:
         made.boot()

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, boot
 from tests.hosts.trio import Trio
 from tests.hosts.wires import Wires
@@ -20,9 +19,8 @@ FILES = "/var/lib/ovn/*.db /var/lib/ovenbird/*.db"
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines as one healthy cluster with workloads."""
-    package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires)
     try:
         made.boot()

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 from tests.hosts import inside
-from tests.hosts.checkout import PLACE, copy_checkout
+from tests.hosts.checkout import PLACE, copy_checkout, copy_interpreter
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
 from tests.hosts.wires import Wires
 from tests.measuring import not_measured
+from tools import interpreter
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
@@ -27,7 +28,9 @@ INVALID_DRILL = 6
 @pytest.fixture(scope="module")
 def debian13(wires: Wires, disks: Path) -> Iterator[Machine]:
     machine = Machine("debian13", 13, root_of(RELEASE), disks / "debian13", wires)
-    copy_checkout(machine.place("/"), RELEASE)
+    copy_checkout(machine.place("/"))
+    # The machine has no network, so scripts/setup must find the interpreter in its cache.
+    copy_interpreter(machine.place(f"/root/.cache/ovenbird-package/{interpreter.directory().name}"))
     machine.boot(runs_labs=True)
     machine.do(f"{PLACE}/scripts/setup", timeout_s=LIMIT_S)
     yield machine

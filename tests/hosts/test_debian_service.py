@@ -14,8 +14,8 @@ AS_USER = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", "en
 
 
 @pytest.fixture(scope="module")
-def host(packages, disks, wires):
-    made = Machine("h1", 68, root_with_all("bookworm"), disks / "service", wires, installed=packages("bookworm"))
+def host(package, disks, wires):
+    made = Machine("h1", 68, root_with_all("bookworm"), disks / "service", wires, installed=package)
     try:
         made.boot()
         said = made.do("sh", "-c", "ovenbird init --uplink ext=eth1 2>&1", timeout_s=120)

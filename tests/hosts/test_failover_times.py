@@ -13,7 +13,6 @@ from tests.cache import CHECKOUT
 from tests.hosts import stock
 from tests.hosts.active_backup import ADDRESS, RISK, active_and_standby, create_cluster
 from tests.hosts.bmc import simulated_bmcs
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.stock import Stock
 from tests.hosts.trio import Trio
@@ -37,9 +36,9 @@ LEASE_EXPIRY_S = 7.0
 
 
 @pytest.fixture
-def site(packages: Packages, tmp_path: Path, wires: Wires) -> Iterator[Trio]:
+def site(package: Path, tmp_path: Path, wires: Wires) -> Iterator[Trio]:
     """Two hosts, initially without a witness and without fencing."""
-    with create_cluster("bookworm", packages, tmp_path, wires, *RISK) as made:
+    with create_cluster("bookworm", package, tmp_path, wires, *RISK) as made:
         yield made
 
 

@@ -17,7 +17,6 @@ import pytest
 from tests.cache import CHECKOUT
 from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster, remove_and_reinstall
 from tests.hosts.bmc import Bmc, fencing_command, simulated_bmcs
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
 from tests.hosts.wires import UNDERLAY, Wires
@@ -60,12 +59,10 @@ def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @pytest.fixture(scope="module")
-def site(
-    balancer: object, packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config
-) -> Iterator[Trio]:
+def site(balancer: object, package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """The machines. `balancer` must be running before they connect."""
     release = pytestconfig.getoption("--release")
-    with create_cluster(release, packages, disks, wires, "--load-balancer", *RISK) as made:
+    with create_cluster(release, package, disks, wires, "--load-balancer", *RISK) as made:
         yield made
 
 

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.guests_support import ADDRESS, PACKAGES, PORT, SETTINGS, SYSTEM, documented_domain
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
@@ -32,9 +31,8 @@ spec: {network: public, address: 172.16.0.150, ports: [{port: 80, targets: [{por
 
 
 @pytest.fixture(scope="module")
-def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+def trio(package: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
     """A cluster of three hosts with libvirt."""
-    package = packages("trixie")
     made = Trio("trixie", package, disks, wires, further=PACKAGES)
     try:
         for machine in made.all:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.host_network_firewall_support import (
     Boot,
     boot,  # noqa: F401
@@ -44,8 +43,8 @@ DROP_ON_BRIDGE = 'table inet deaf { chain input { type filter hook input priorit
 
 
 @pytest.fixture
-def server(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
-    machine = Machine("h1", 51, root_with_all("bookworm"), disks / "rented", wires, installed=packages("bookworm"))
+def server(package: Path, disks: Path, wires: Wires) -> Iterator[Machine]:
+    machine = Machine("h1", 51, root_with_all("bookworm"), disks / "rented", wires, installed=package)
     try:
         machine.write("/etc/systemd/network/eth0.network", NETWORK.replace("ADDRESS", machine.address))
         wires.add_underlay_address(f"{UNDERLAY}.254")

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts import guests_support as guests
-from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all, root_with_ifupdown
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import EXAMPLE, PACKAGE
@@ -50,14 +49,14 @@ SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
 
 
 @pytest.fixture
-def new_host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Callable[..., Machine]]:
+def new_host(package: Path, disks: Path, wires: Wires) -> Iterator[Callable[..., Machine]]:
     """A function that returns a running machine with the package installed; `files` are written before it boots."""
     made = []
 
     def make(release: str, root: Path, files: dict[str, str]) -> Machine:
         machine = Machine("h1", 41, root, disks / "boot", wires)
         made.append(machine)
-        machine.place(PACKAGE).write_bytes(packages(release).read_bytes())
+        machine.place(PACKAGE).write_bytes(package.read_bytes())
         for path, text in files.items():
             machine.write(path, text.replace("ADDRESS", machine.address))
         machine.boot()

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.network_managers import ADDRESS, LEASE_S, MANAGERS, Lease, Manager, Provider
 from tests.hosts.trio import HEALTHY_S
@@ -66,11 +65,11 @@ class Server:
 
 
 @pytest.fixture
-def server(request: pytest.FixtureRequest, packages: Packages, tmp_path: Path) -> Iterator[Server]:
+def server(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Iterator[Server]:
     """A server that is online, with the package installed."""
     manager, release = MANAGERS[request.param], request.config.getoption("--release")
     with closing(Wires()) as wires, Provider(wires, tmp_path).serving() as provider:
-        machine = Machine("h1", 1, manager.root(release), tmp_path / "h1", wires, installed=packages(release))
+        machine = Machine("h1", 1, manager.root(release), tmp_path / "h1", wires, installed=package)
         try:
             manager.configure(machine)
             machine.boot()

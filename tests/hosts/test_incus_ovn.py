@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from tests.hosts import foreign_routers
-from tests.hosts.debs import Packages
 from tests.hosts.incus import form_cluster, incus, restart_incus
 from tests.hosts.manual import Site
 from tests.hosts.wires import Wires
@@ -31,8 +30,8 @@ ovs-vsctl add-port br-int third -- set Interface third type=internal external_id
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
-    site = Site(packages(foreign_routers.RELEASE), disks / "incus", wires)
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+    site = Site(package, disks / "incus", wires)
     try:
         yield site
     finally:

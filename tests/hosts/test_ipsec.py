@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.host_network_firewall_support import join_command, refusal
 from tests.hosts.images import root_with_all
 from tests.hosts.ipsec_support import INSTALLED
@@ -28,11 +27,11 @@ FIREWALLS = ("ufw --force enable", "systemctl start firewalld")
 
 
 @pytest.fixture
-def machines(disks: Path, wires: Wires, packages: Packages) -> Iterator[list[Machine]]:
+def machines(disks: Path, wires: Wires, package: Path) -> Iterator[list[Machine]]:
     made = []
     for number, (release, further) in enumerate(INSTALLED.items(), 1):
         root, disk = root_with_all(release, *further), disks / f"ipsec-{number}"
-        made.append(Machine(f"h{number}", 90 + number, root, disk, wires, installed=packages(release)))
+        made.append(Machine(f"h{number}", 90 + number, root, disk, wires, installed=package))
     try:
         boot(*made)
         yield made

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts.active_backup import active_and_standby, change, create_cluster
-from tests.hosts.debs import Packages
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
 from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, Site, tutorial_site
@@ -34,9 +33,9 @@ KEYS = "/etc/ovenbird/tls"
 
 
 @pytest.fixture(scope="module")
-def installed(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
+def installed(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
     """Three bare machines after the steps of the tutorial."""
-    with tutorial_site(packages(RELEASE), root_of(RELEASE), disks, wires) as site:
+    with tutorial_site(package, root_of(RELEASE), disks, wires) as site:
         site.follow(INSTALL, "Steps")
         yield site
 
@@ -74,12 +73,10 @@ def test_every_section_with_commands_has_a_test() -> None:
 
 @pytest.mark.before("installed")
 @pytest.mark.pacemaker
-def test_stale_standby_is_promoted_after_the_active_host_is_lost(
-    packages: Packages, tmp_path: Path, wires: Wires
-) -> None:
+def test_stale_standby_is_promoted_after_the_active_host_is_lost(package: Path, tmp_path: Path, wires: Wires) -> None:
     """Its own cluster has the addresses of the tutorial's machines."""
-    site = Site(packages(RELEASE), tmp_path, wires)
-    with create_cluster(RELEASE, packages, tmp_path, wires) as trio:
+    site = Site(package, tmp_path, wires)
+    with create_cluster(RELEASE, package, tmp_path, wires) as trio:
         site.machines = trio.machines
         if active_and_standby(trio)[0] is not site["h1"]:
             site["h1"].do("ovenbird", "db", "move-leader", "h2", timeout_s=120)

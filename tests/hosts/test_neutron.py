@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts import foreign_routers
-from tests.hosts.debs import Packages
 from tests.hosts.manual import Site
 from tests.hosts.neutron import Neutron, boot_server
 from tests.hosts.wires import OUTSIDE, Wires
@@ -43,8 +42,8 @@ http.server.HTTPServer(("127.0.0.1", 8775), Handler).serve_forever()
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
-    site = Site(packages(foreign_routers.RELEASE), disks / "neutron", wires)
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+    site = Site(package, disks / "neutron", wires)
     try:
         yield site
     finally:

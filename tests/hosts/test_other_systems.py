@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests.cache import CHECKOUT
-from tests.hosts.checkout import wheels
+from tests.hosts.checkout import PYTHON, PYTHON_HOME, copy_interpreter, wheels
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.wheel_support import INIT, OVENBIRD, RELEASE, is_healthy
@@ -42,12 +42,13 @@ systemctl enable --now openvswitch
 def host(disks: Path, wires: Wires) -> Iterator[Machine]:
     made = Machine("h1", 65, root_with_all(RELEASE), disks / "other-system", wires)
     there = made.place("/srv/wheels")
-    shutil.copytree(wheels(RELEASE), there)
+    shutil.copytree(wheels(), there)
+    copy_interpreter(made.place(PYTHON_HOME))
     words = ("-m", "pip", "--quiet", "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir")
     subprocess.run([sys.executable, *words, there, CHECKOUT], check=True, timeout=600)
     try:
         made.boot()
-        made.do("python3", "-m", "venv", "/opt/ovenbird", timeout_s=300)
+        made.do(PYTHON, "-m", "venv", "/opt/ovenbird", timeout_s=300)
         made.do("/opt/ovenbird/bin/pip", "install", "--no-index", "-f", "/srv/wheels", "ovenbird", timeout_s=600)
         made.do("sh", "-ec", DISGUISE, timeout_s=300)
         yield made

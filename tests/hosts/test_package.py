@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.images import SUPPORTED, root_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.package_support import DEBIAN_UNITS, running
@@ -22,9 +21,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture(scope="module", params=[*SUPPORTED, "unstable"])
-def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+def trio(request: pytest.FixtureRequest, package: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with the package, and a network whose workloads reach each other."""
-    package = packages(request.param)
     made = Trio(request.param, package, disks, wires, root=root_of(request.param))
     try:
         for machine in made.all:

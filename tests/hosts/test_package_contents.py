@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from tests.documentation import references
-from tests.hosts.debs import Packages
 from tests.hosts.images import SUPPORTED, root_with
 from tests.hosts.machine import Machine
 from tests.hosts.package_contents_support import TOOLS, await_healthy
@@ -26,19 +25,18 @@ dpkg-deb --build broken
 """
 
 
-@pytest.mark.parametrize("release", SUPPORTED)
-def test_lintian_has_no_error_or_warning(packages: Packages, release: str) -> None:
-    words = ["lintian", "--allow-root", "--fail-on", "error,warning", packages(release)]
+def test_lintian_has_no_error_or_warning(package: Path) -> None:
+    words = ["lintian", "--allow-root", "--fail-on", "error,warning", package]
     done = subprocess.run(words, capture_output=True, text=True, timeout=900, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.fixture(scope="module", params=SUPPORTED)
-def host(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
+def host(request: pytest.FixtureRequest, package: Path, disks: Path, wires: Wires) -> Iterator[Machine]:
     """The only host of a cluster."""
     made = Machine("h1", 24, root_with(request.param, *TOOLS), disks / "contents", wires)
     try:
-        made.place(PACKAGE).write_bytes(packages(request.param).read_bytes())
+        made.place(PACKAGE).write_bytes(package.read_bytes())
         made.boot()
         made.do("apt-get", "install", "--yes", "--no-install-recommends", PACKAGE, timeout_s=1200)
         made.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)

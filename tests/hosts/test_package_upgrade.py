@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages, version_of
+from tests.hosts.debs import version_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.package_upgrade_support import EARLIER, earlier_cluster, undisturbed
 from tests.hosts.trio import Trio
@@ -20,10 +20,10 @@ SWITCH_UNITS = ("ovenbird-ovsdb-server.service", "ovenbird-ovs-vswitchd.service"
 
 
 @pytest.fixture(scope="module")
-def trio(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
+def trio(package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """A healthy cluster of the earlier package, with the newer one on its disks."""
     release = pytestconfig.getoption("--release")
-    with earlier_cluster(EARLIER, release, packages(release), disks, wires) as made:
+    with earlier_cluster(EARLIER, release, package, disks, wires) as made:
         yield made
 
 
@@ -46,9 +46,9 @@ def upgrade(trio: Trio, machine: Machine, expected: dict[str, tuple[str, bool]])
 
 @pytest.mark.before("upgraded")
 def test_hosts_are_upgraded_one_by_one_without_a_restart_or_a_lost_packet(
-    trio: Trio, packages: Packages, pytestconfig: pytest.Config
+    trio: Trio, package: Path, pytestconfig: pytest.Config
 ) -> None:
-    newer = version_of(packages(pytestconfig.getoption("--release")))
+    newer = version_of(package)
     expected = dict.fromkeys(trio.machines, ("0.1.0", True))
     for machine in reversed(trio.all):
         expected[machine.name] = (newer, False)

@@ -12,8 +12,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
 
 @pytest.fixture(scope="module")
-def host(packages, disks, wires):
-    made = Machine("h1", 67, root_with_all("bookworm"), disks / "priority", wires, installed=packages("bookworm"))
+def host(package, disks, wires):
+    made = Machine("h1", 67, root_with_all("bookworm"), disks / "priority", wires, installed=package)
     try:
         made.boot()
         made.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)

@@ -16,7 +16,6 @@ import pytest
 import yaml
 from tests.cache import CHECKOUT
 from tests.hosts import hand_built
-from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import reboot
 from tests.hosts.manual import CENTRAL, Site, commands
@@ -45,8 +44,8 @@ def switches(wires: Wires) -> Wires:
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, switches: Wires) -> Iterator[ProductionSite]:
-    site = ProductionSite(packages("bookworm"), disks / "layout", switches)
+def site(package: Path, disks: Path, switches: Wires) -> Iterator[ProductionSite]:
+    site = ProductionSite(package, disks / "layout", switches)
     try:
         site.install_new(*CENTRAL)
         site.follow(PAGE, "Steps")
@@ -264,8 +263,8 @@ def test_recovery_by_replacing_a_lost_host_and_then_a_running_one(with_workloads
 
 
 @pytest.mark.before("site")
-def test_adoption_keeps_both_networks_and_checks_the_bond(packages: Packages, tmp_path: Path, switches: Wires) -> None:
-    site = Site(packages("bookworm"), tmp_path, switches)
+def test_adoption_keeps_both_networks_and_checks_the_bond(package: Path, tmp_path: Path, switches: Wires) -> None:
+    site = Site(package, tmp_path, switches)
     try:
         site.boot_new(*CENTRAL, root=root_with_all("bookworm"))
         site.follow(PAGE, NETWORK_STEP)
@@ -286,8 +285,8 @@ def test_adoption_keeps_both_networks_and_checks_the_bond(packages: Packages, tm
 
 
 @pytest.mark.before("site")
-def test_ansible_example_installs_the_layout(packages: Packages, tmp_path: Path, switches: Wires) -> None:
-    site, hosts = Site(packages("bookworm"), tmp_path, switches), {}
+def test_ansible_example_installs_the_layout(package: Path, tmp_path: Path, switches: Wires) -> None:
+    site, hosts = Site(package, tmp_path, switches), {}
     try:
         site.install_new(*CENTRAL)
         site.follow(PAGE, NETWORK_STEP)
@@ -300,7 +299,7 @@ def test_ansible_example_installs_the_layout(packages: Packages, tmp_path: Path,
         shared = {"ansible_user": "root", "ansible_ssh_transfer_method": "piped", "uplinks": {"ext": "bond0"}}
         (tmp_path / "hosts.json").write_text(json.dumps({"ovenbird": {"hosts": hosts, "vars": shared}}))
         words = ["env", "LC_ALL=C.UTF-8", "ansible-playbook", "-i", tmp_path / "hosts.json"]
-        words += ["-e", f"package={packages('bookworm')}", CHECKOUT / "examples/ansible/ovenbird.yaml"]
+        words += ["-e", f"package={package}", CHECKOUT / "examples/ansible/ovenbird.yaml"]
         subprocess.run(words, stdin=subprocess.DEVNULL, check=True, timeout=600)
         for name, host in hosts.items():
             assert host["tunnel_address"] in site[name].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-encap-ip")

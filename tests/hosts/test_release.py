@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from tests.hosts.manual import CENTRAL, INSTALL, tutorial_site
 from tests.hosts.package_upgrade_support import BEFORE_RELEASE, earlier_cluster, undisturbed
 from tests.hosts.wires import OUTSIDE
 from tests.waiting import eventually_sync
+from tools.release import cut
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 KEY, NUMBER, DEBIAN, WEB = "release@example.org", "99.0.0", "trixie", "172.16.0.130"
@@ -33,7 +35,7 @@ def copy(source, target):
     """Copy the sources to another path, with new times."""
 
     def skipped(directory, names):
-        at_top = (".*", "reports", "dist", "tests") if Path(directory) == source else ()
+        at_top = (".[!p]*", ".pytest_cache", "reports", "dist", "tests") if Path(directory) == source else ()
         return shutil.ignore_patterns("__pycache__", *at_top)(directory, names)
 
     return shutil.copytree(source, target, copy_function=shutil.copy, ignore=skipped)
@@ -44,14 +46,14 @@ def lines_of(file: Path):
 
 
 def package_in(directory: Path):
-    (package,) = directory.glob("apt/deb13/*.deb")
+    (package,) = directory.glob("apt/*.deb")
     return package
 
 
 def install_from(directory: Path, host: Machine):
     """Use the directory as a repository. The machine has no network, so apt updates no other source."""
     shutil.copytree(directory, host.path("/srv/ovenbird"))
-    source = "deb [signed-by=/srv/ovenbird/ovenbird.asc] file:/srv/ovenbird/apt/deb13 ./\n"
+    source = "deb [signed-by=/srv/ovenbird/ovenbird.asc] file:/srv/ovenbird/apt ./\n"
     host.path("/etc/apt/sources.list.d/ovenbird.list").write_text(source)
     only_ours = ("-oDir::Etc::SourceList=/dev/null", "--no-list-cleanup")
     host.do("apt-get", *only_ours, "update", "--error-on=any", timeout_s=120)
@@ -64,7 +66,7 @@ def sources(tmp_path_factory):
     directory = copy(CHECKOUT, tmp_path_factory.mktemp("release") / "sources")
     changelog = directory / "CHANGELOG.md"
     changelog.write_text(changelog.read_text().replace("\n## [", "\n## [Unreleased]\n\n## [", 1))
-    release(directory, "--cut", NUMBER)
+    cut(directory, NUMBER, datetime.now(UTC))  # the command also asks conda-forge for newer packages
     return directory
 
 
@@ -92,7 +94,8 @@ def test_two_builds_are_identical(sources, signed, tmp_path):
     unsigned = second / release(second)
     assert set(lines_of(unsigned / "SHA256SUMS")) < set(lines_of(signed / "SHA256SUMS"))
     run("sha256sum", "--check", "SHA256SUMS", cwd=signed)
-    assert any(line.startswith("deb13 OpenSSL ") for line in lines_of(signed / "bundled-libraries.txt"))
+    bundled = {line.split()[0] for line in lines_of(signed / "bundled-libraries.txt")}
+    assert {"python", "openssl", "OpenSSL-in-cryptography", "pydantic"} <= bundled
 
 
 def test_tutorial_serves_a_web_page_after_each_reboot_and_the_purge_leaves_nothing_running(site, signed, wires):

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, boot
 from tests.hosts.trio import EXAMPLE
@@ -92,8 +91,8 @@ def await_left(machines: Sequence[Machine]) -> None:
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Site]:
-    root, package = root_with_all("bookworm"), packages("bookworm")
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+    root = root_with_all("bookworm")
     machines = [Machine(f"h{n}", n, root, disks / f"identity-h{n}", wires, installed=package) for n in (1, 2, 3, 4)]
     made = Site(machines[0], machines[1], machines[2], machines[3], wires)
     try:

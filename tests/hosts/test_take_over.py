@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.debs import Packages
 from tests.hosts.hand_built import SERVERS
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
@@ -20,10 +19,10 @@ DATABASE = "/var/lib/ovn/ovnnb_db.db"
 
 
 @pytest.fixture
-def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
+def host(package: Path, disks: Path, wires: Wires) -> Iterator[Machine]:
     """A machine that runs Debian's OVN."""
     machine = Machine("h1", 21, root_of("trixie"), disks / "earlier", wires)
-    machine.place(PACKAGE).write_bytes(packages("trixie").read_bytes())
+    machine.place(PACKAGE).write_bytes(package.read_bytes())
     machine.boot()
     install(machine, "ovn-central", "ovn-host")
     yield machine

@@ -19,8 +19,8 @@ FLOATING_IP = {"kind": "FloatingIP", "name": "vm1", "spec": {"network": "public"
 
 
 @pytest.fixture
-def site(packages, disks, wires):
-    with tutorial_site(packages(RELEASE), root_of(RELEASE), disks, wires) as site:
+def site(package, disks, wires):
+    with tutorial_site(package, root_of(RELEASE), disks, wires) as site:
         yield site
 
 

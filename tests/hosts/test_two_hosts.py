@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.active_backup import ADDRESS, active, active_and_standby, change, create_cluster, remove_and_reinstall
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
@@ -26,9 +25,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
+def site(package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """The machines as one healthy cluster, created with the CLI."""
-    with create_cluster(pytestconfig.getoption("--release"), packages, disks, wires) as made:
+    with create_cluster(pytestconfig.getoption("--release"), package, disks, wires) as made:
         yield made
 
 

@@ -16,7 +16,6 @@ from typing import Any
 import pytest
 from tests.gateway_monitor import monitor_traffic
 from tests.hosts.active_backup import ADDRESS, active
-from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.pair import packages_of
 from tests.hosts.trio import EXAMPLE, HEALTHY_S, Trio
@@ -48,10 +47,10 @@ except OvenbirdError as error:
 
 
 @pytest.fixture(scope="module")
-def site(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
+def site(package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """h1 and h2, each with a workload that has a floating IP, and h3 as their witness."""
     release = pytestconfig.getoption("--release")
-    made = Trio(release, packages(release), disks, wires, packages_of(release))
+    made = Trio(release, package, disks, wires, packages_of(release))
     try:
         made.boot()
         first, second, witness = made.all

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.active_backup import active, active_and_standby, await_more, create_cluster, writing
-from tests.hosts.debs import Packages, of_commit
+from tests.hosts.debs import of_commit
 from tests.hosts.machine import Machine
 from tests.hosts.package_upgrade_support import LAST_RELEASE
 from tests.hosts.trio import PACKAGE
@@ -24,13 +24,13 @@ def standbys(machine: Machine) -> str:
 
 @pytest.mark.parametrize("first", ["standby", "active"])
 def test_upgrade_loses_no_change_and_ends_with_confirmed_ones(
-    packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config, first: str
+    package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config, first: str
 ) -> None:
     release = pytestconfig.getoption("--release")
     with create_cluster(release, lambda _: of_commit(LAST_RELEASE, release), disks / first, wires) as site:
         here, there = active_and_standby(site)
         for machine in site.all:
-            machine.place(PACKAGE).write_bytes(packages(release).read_bytes())
+            machine.place(PACKAGE).write_bytes(package.read_bytes())
         with writing(there, "upgrade") as count, site.no_packet_loss():
             await_more(count)
             site.install(there if first == "standby" else here)

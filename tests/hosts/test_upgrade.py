@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 from tests.cache import CHECKOUT
-from tests.hosts.debs import Packages
 from tests.hosts.images import SUITES, root_to_upgrade
 from tests.hosts.machine import BOOT_S, Machine, reboot
 from tests.hosts.trio import WORKLOADS, Trio
@@ -29,11 +28,10 @@ from ovenbird_lab.drill.report.environment import machine as this_machine
 
 pytestmark = [pytest.mark.lab, pytest.mark.quiet, pytest.mark.timeout(3600)]
 
-NEWER = "/root/newer.deb"
 OPTIONS = (
     "--yes --no-install-recommends --option DPkg::Options::=--force-confold --option DPkg::Options::=--force-unsafe-io"
 )
-UPGRADE = f"DEBIAN_FRONTEND=noninteractive apt-get {OPTIONS} --fix-broken full-upgrade {NEWER}"
+UPGRADE = f"DEBIAN_FRONTEND=noninteractive apt-get {OPTIONS} --fix-broken full-upgrade"
 DPKG_LOG = "/var/log/dpkg.log"
 STATUS = ("ovenbird", "upgrade", "status")
 INTERRUPT_AT = "upgrade openvswitch-switch"
@@ -72,13 +70,11 @@ def release(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture(scope="module")
-def site(release: str, packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
+def site(release: str, package: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
     """A healthy cluster of three machines."""
-    older, newer = packages(release), packages(NEXT[release])
-    made = Trio(release, older, disks, wires, root=root_to_upgrade(release, NEXT[release]))
+    made = Trio(release, package, disks, wires, root=root_to_upgrade(release, NEXT[release]))
     try:
         for machine in made.all:
-            machine.place(NEWER).write_bytes(newer.read_bytes())
             machine.power_on()
         for machine in made.all:
             machine.await_up()

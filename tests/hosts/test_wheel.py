@@ -12,8 +12,7 @@ from pathlib import Path
 
 import pytest
 from tests.cache import CHECKOUT
-from tests.hosts.checkout import wheels
-from tests.hosts.debs import Packages
+from tests.hosts.checkout import PYTHON, PYTHON_HOME, copy_interpreter, wheels
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.package_support import DEBIAN_UNITS, running
@@ -35,7 +34,8 @@ def hosts(disks: Path, wires: Wires) -> Iterator[list[Machine]]:
     words = ("-m", "pip", "--quiet", "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir")
     for machine in made:
         there = machine.place("/srv/wheels")
-        shutil.copytree(wheels(RELEASE), there)
+        shutil.copytree(wheels(), there)
+        copy_interpreter(machine.place(PYTHON_HOME))
         subprocess.run([sys.executable, *words, there, CHECKOUT], check=True, timeout=600)
     try:
         yield made
@@ -46,8 +46,7 @@ def hosts(disks: Path, wires: Wires) -> Iterator[list[Machine]]:
 
 def install(machine: Machine) -> None:
     machine.await_up()
-    machine.do("apt-get", "install", "--yes", "--no-install-recommends", "python3-venv", timeout_s=600)
-    machine.do("python3", "-m", "venv", "/opt/ovenbird")
+    machine.do(PYTHON, "-m", "venv", "/opt/ovenbird")
     pip = ("/opt/ovenbird/bin/pip", "install", "--no-index", "--find-links", "/srv/wheels", "ovenbird")
     machine.do(*pip, timeout_s=600)
 
@@ -58,9 +57,8 @@ def rules(host: Machine) -> list[str]:
     return [one["rule"] for one in json.loads(output or "{}").get("reasons", ())]
 
 
-def test_wheel_host_is_set_up_despite_a_power_cut_and_is_uninstalled(hosts: list[Machine], packages: Packages) -> None:
+def test_wheel_host_is_set_up_despite_a_power_cut_and_is_uninstalled(hosts: list[Machine], package: Path) -> None:
     host, _ = hosts
-    package = packages("bookworm")
     shutil.copy(package, host.place(PACKAGE))
     host.power_on()
     install(host)

@@ -6,7 +6,6 @@ remote client would notice a server that still accepts writes from its own host.
 
 from __future__ import annotations
 
-import ctypes
 import json
 import os
 import socket
@@ -45,10 +44,8 @@ KEEPALIVE_S = 30
 NB_PORT = 6641
 _TIMEOUT_S = 0.5
 _KEYS = "/etc/ovenbird/tls"
-_NEW_NET = 0x40000000  # CLONE_NEWNET, setns(2)
 _CHANGE = {"op": "mutate", "table": "NB_Global", "where": [], "mutations": [["nb_cfg", "+=", 0]]}
 _REQUEST = json.dumps({"method": "transact", "params": ["OVN_Northbound", _CHANGE], "id": 0}).encode()
-_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass
@@ -144,8 +141,7 @@ def _connect(
     """Connect from the machine's network namespace, without using its processes, which may be frozen."""
     process = machine.path("").parent
     with Path(process, "ns", "net").open() as namespace:
-        if _LIBC.setns(namespace.fileno(), _NEW_NET):
-            raise OSError(ctypes.get_errno(), "setns")
+        os.setns(namespace, os.CLONE_NEWNET)
     plain = socket.create_connection((address, NB_PORT), timeout=syn_s)
     plain.settimeout(_TIMEOUT_S)
     # An expired lease can drop the server's FIN. Probe only when any late response would have arrived.

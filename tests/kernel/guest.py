@@ -25,15 +25,16 @@ import tempfile
 from pathlib import Path
 
 from tests.cache import CACHE, CHECKOUT
-from tests.hosts.checkout import NOT_COPIED, wheels
+from tests.hosts.checkout import NOT_COPIED, PYTHON_HOME, copy_interpreter, wheels
 from tests.hosts.images import root_of
+from tools import interpreter
 
 RELEASE = "bookworm"
 PACKAGES = "linux-image-amd64 initramfs-tools kmod"
 MODULES = "virtio_pci virtio_blk crc32c_generic ext4"
 SPEED_GHZ = 4
 _STEP_S = 3600
-_READ_BEFORE = "/usr/bin /usr/sbin /usr/lib/x86_64-linux-gnu /usr/lib/python3* /usr/share/o* /srv/venv /srv/ovenbird"
+_READ_BEFORE = f"/usr/bin /usr/sbin /usr/lib/x86_64-linux-gnu {PYTHON_HOME} /usr/share/o* /srv/venv /srv/ovenbird"
 _JOB = """
 echo 100 > /proc/sys/vm/dirty_expire_centisecs
 echo 100 > /proc/sys/vm/dirty_writeback_centisecs
@@ -54,7 +55,7 @@ echo {MODULES} | tr ' ' '\\n' > /etc/initramfs-tools/modules
 sed -i 's/^MODULES=.*/MODULES=list/' /etc/initramfs-tools/initramfs.conf
 update-initramfs -u -k all
 cd /srv/ovenbird
-scripts/setup
+PATH={PYTHON_HOME}/bin:$PATH scripts/setup
 mv .venv /srv/venv
 grep -lrI /srv/ovenbird/.venv /srv/venv/bin | xargs sed -i 's|/srv/ovenbird/.venv|/srv/venv|'
 """
@@ -79,7 +80,7 @@ def main() -> int:
 
 def _system() -> Path:
     """Return a directory with the kernel, its initrd and the system disk, and create it if necessary."""
-    parts = [_INSIDE, _INIT.read_text(encoding="utf-8"), root_of(RELEASE).name]
+    parts = [_INSIDE, _INIT.read_text(encoding="utf-8"), root_of(RELEASE).name, interpreter.directory().name]
     parts += [(CHECKOUT / name).read_text(encoding="utf-8") for name in ("requirements.txt", "pyproject.toml")]
     made = CACHE / f"kernel-{hashlib.sha256(''.join(parts).encode()).hexdigest()[:12]}"
     if made.exists():
@@ -91,7 +92,8 @@ def _system() -> Path:
     half.mkdir(parents=True)
     _step("cp", "--archive", str(root_of(RELEASE)), str(root))
     _copy_checkout(root / "srv/ovenbird")
-    shutil.copytree(wheels(RELEASE), root / "srv/wheels")
+    shutil.copytree(wheels(), root / "srv/wheels")
+    copy_interpreter(root / PYTHON_HOME.lstrip("/"))
     (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /srv/wheels\n", encoding="utf-8")
     shutil.copy(_INIT, root / "sbin/kernel-init")
     (root / "sbin/kernel-init").chmod(0o755)

@@ -233,7 +233,7 @@ class OvsdbCluster:
     async def _leads(member: OvsdbServer) -> bool:
         try:
             return any(row.leader for row in await probe_server(member.unix, timeout_s=1))
-        except (OvsdbError, DeadlineExceeded):
+        except OvsdbError, DeadlineExceeded:
             return False
 
     async def term(self, member: OvsdbServer) -> int:

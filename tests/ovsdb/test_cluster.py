@@ -224,7 +224,7 @@ async def test_acknowledged_writes_survive_a_killed_leader_and_retries_make_no_s
                     await client.transact(txn, timeout_s=5)
                 except DuplicateUuid:
                     pass
-                except (ConnectionLost, NotConnected, DeadlineExceeded):
+                except ConnectionLost, NotConnected, DeadlineExceeded:
                     await client.wait_connected(timeout_s=15)
                     continue
                 break

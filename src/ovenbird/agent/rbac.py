@@ -29,7 +29,7 @@ def read_access(layout: Layout) -> Access:
     """Return the last migration stage that this host has stored."""
     try:
         return Access(layout.access_file.read_text("ascii").strip())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return Access.SHARED
 
 
@@ -93,6 +93,6 @@ class AccessMigration:
             remote = self.cluster.central_remote(host, database)
             try:
                 await probe_server(remote, tls=tls_of(self.cluster), timeout_s=PROBE_S)
-            except (OvsdbError, OSError):
+            except OvsdbError, OSError:
                 closed.append(remote.partition(":")[2])
         return closed

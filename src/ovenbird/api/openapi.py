@@ -9,12 +9,11 @@ import sys
 from collections.abc import Iterable, Mapping
 from functools import cache
 from itertools import pairwise
-from typing import Any
+from typing import Any, TypedDict
 
 from pydantic import TypeAdapter
 from pydantic.json_schema import CoreModeRef, CoreRef, DefsRef, GenerateJsonSchema, JsonSchemaMode, JsonSchemaValue
 from pydantic_core.core_schema import DataclassSchema, TypedDictSchema
-from typing_extensions import TypedDict
 
 from ovenbird import __version__
 from ovenbird.api.http.calls import Call, Permission

@@ -146,7 +146,7 @@ async def _serves(cluster: Cluster, remote: str, database: Database) -> bool:
     """Whether the remote serves the database with the declared model."""
     try:
         rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_S)
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return False
     row = next((row for row in rows if row.name == database.value and row.has_schema), None)
     return row is not None and row.connected and (row.model != "clustered") == cluster.is_active_backup

@@ -246,7 +246,7 @@ def decode_response(server: Server, status: int, payload: bytes) -> dict[str, An
     """Return a decoded JSON response, or raise the error that it contains."""
     try:
         data = json.loads(payload)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Bug(
             f"{server} returned HTTP {status} with a body that is not JSON", evidence=repr(payload[:200])
         ) from None

@@ -143,7 +143,7 @@ class _ProxyHandler(BaseHTTPRequestHandler):
             return
         try:
             self._relay(response)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.close_connection = True  # the browser or the server has disconnected
         finally:
             connection.close()
@@ -183,5 +183,5 @@ class _ProxyHandler(BaseHTTPRequestHandler):
 def _message(payload: bytes) -> str:
     try:
         return str(json.loads(payload)["error"]["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return "service unavailable"

@@ -151,7 +151,7 @@ def join_cluster(
     settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": wanted, **host.fields}
     try:
         answer = client.join(request(key, host.name), settings)
-    except (Refused, UserError):
+    except Refused, UserError:
         if is_new:
             key_file.unlink()
             layout.keys.rmdir()

@@ -72,7 +72,7 @@ def output_of(*words: str) -> str:
             words, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=True,
             timeout=_COMMAND_S, env=environment(),
         ).stdout  # fmt: skip
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
 
 

@@ -87,7 +87,7 @@ class _Redactor:
             return False
         try:
             json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         return True
 

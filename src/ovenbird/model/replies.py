@@ -7,10 +7,9 @@ may also be an enum, or a dataclass whose fields are the JSON keys. The other re
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Annotated, Any, Literal, NotRequired
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from pydantic import Field
-from typing_extensions import TypedDict  # pydantic accepts typing.TypedDict only from Python 3.12
 
 from ovenbird.model.errors import Problem
 from ovenbird.model.records.operations import Kind, State

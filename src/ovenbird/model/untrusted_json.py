@@ -23,7 +23,7 @@ def read_object(text: str) -> dict[str, Any]:
     """Parse a JSON object. Return an empty dict if the text is not one."""
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return _sanitize(value, MAX_DEPTH) if isinstance(value, dict) else {}
 

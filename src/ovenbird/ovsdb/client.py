@@ -404,7 +404,7 @@ class Client:
         while True:
             try:
                 return await self._open(remote, timeout_s, not_yet)
-            except (TimeoutError, DeadlineExceeded):
+            except TimeoutError, DeadlineExceeded:
                 not_yet(f"no response within {timeout_s:g} s")
                 timeout_s = min(2 * timeout_s, MAX_HANDSHAKE_S)
             except (OSError, OvsdbError) as error:

@@ -121,7 +121,7 @@ class Connection:
         try:
             async with asyncio.timeout(1.0):
                 await self._writer.wait_closed()
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             pass
         except asyncio.CancelledError:
             # All waiters share one future. If another waiter cancelled it, this task itself was not cancelled.

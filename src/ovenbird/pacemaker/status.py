@@ -41,7 +41,7 @@ async def query_pacemaker() -> PacemakerReport | None:
             "sh", "-c", "corosync-quorumtool -s || :", timeout_s=QUERY_TIMEOUT_S
         )  # it fails without quorum
         return replace(report, missing_votes=read_missing_votes(votes), with_witness_vote=read_witness_votes(votes))
-    except (Down, Timeout, ValueError):
+    except Down, Timeout, ValueError:
         return None
 
 

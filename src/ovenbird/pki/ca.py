@@ -151,7 +151,7 @@ class CertificateAuthority:
         own = x509.load_pem_x509_certificate(self.certificate.encode())
         try:
             x509.load_pem_x509_certificate(certificate.encode()).verify_directly_issued_by(own)
-        except (InvalidSignature, ValueError, TypeError):
+        except InvalidSignature, ValueError, TypeError:
             return False
         return True
 

@@ -108,7 +108,7 @@ def _own_join_id(keys: Path) -> str:
     try:
         own = installation_of((keys / KEY_FILES[1]).read_text("ascii"))
         return f"{own.id}-{own.begins_s}"
-    except (OSError, ValueError):  # a central host also replaces a certificate that is lost or damaged
+    except OSError, ValueError:  # a central host also replaces a certificate that is lost or damaged
         return ""
 
 
@@ -214,7 +214,7 @@ def renew_with_token(client: JoinClient, layout: Layout) -> Cluster:
     try:
         key = (keys / KEY_FILES[2]).read_text("ascii")
         request(key, client.token.host)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         key = new_key()
     answer = client.certificate(request(key, client.token.host))
     install_certificate(answer, key, client.token.host, keys)

@@ -64,7 +64,7 @@ def _chain(text: str, problems: list[Problem]) -> list[x509.Certificate]:
         chain = x509.load_pem_x509_certificates(text.encode())
         for each in chain:
             each.public_key(), each.extensions, each.subject, each.issuer  # these are parsed only on access
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         problems.append(
             Problem(message="the certificate cannot be read", hint="check it with `openssl x509 -in FILE -text`")
         )
@@ -81,7 +81,7 @@ def _key(text: str, problems: list[Problem]) -> SigningKey | None:
             "the key is encrypted with a password",
             "decrypt it with `openssl pkey -in FILE -out NEW`: hosts must sign unattended",
         )
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         pass
     else:
         if isinstance(found, SigningKey):

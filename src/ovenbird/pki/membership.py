@@ -98,7 +98,7 @@ async def ask_membership(
         answer = await _first_conclusive(own, cluster_uuid, tasks)
         # `join` may have replaced the certificate meanwhile, and the answer is about the former one.
         return answer if certificate_file.read_text("ascii") == certificate else Answer()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return Answer()
 
 

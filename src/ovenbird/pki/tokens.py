@@ -155,7 +155,7 @@ def decode_token(prefix: str, text: str, form: type[T], hint: str) -> T:
         read = TypeAdapter(form).validate_json(found)
     except ValueError as error:  # base64's and pydantic's errors are ValueErrors
         raise UserError("the token is incomplete", code="bad_token", hint=hint) from error
-    if not all(getattr(read, each) for each in read.__annotations__):
+    if not all(getattr(read, each) for each in form.__annotations__):
         raise UserError("the token is incomplete", code="bad_token", hint=hint)
     return read
 

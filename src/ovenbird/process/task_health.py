@@ -10,7 +10,6 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 
 from ovenbird.model.reports.facts import TaskReport
-from ovenbird.process.tasks import in_own_task
 
 STEP_S = 20.0
 """A step that takes longer is stuck. With the reporter's delay, the status shows it within 30 s."""
@@ -111,7 +110,7 @@ class TaskHealth:
 async def _unless_cancelled(work: Awaitable[None]) -> None:
     """Await the work, and turn an internal cancellation into an error. It would stop the supervisor silently."""
     try:
-        await in_own_task(work)
+        await asyncio.ensure_future(work)
     except asyncio.CancelledError:
         supervisor = asyncio.current_task()
         if supervisor is None or supervisor.cancelling():

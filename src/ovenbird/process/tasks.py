@@ -6,20 +6,11 @@ import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from concurrent.futures import Future
-from itertools import islice
+from itertools import batched
 from typing import ParamSpec, TypeVar
 
 T = TypeVar("T")
 P = ParamSpec("P")
-
-
-async def in_own_task(work: Awaitable[None]) -> None:
-    """Await the work in a disposable task. Its errors propagate out, and cancellation propagates in.
-
-    In Debian 12's Python (3.11.2), a failed `TaskGroup` leaves its task marked as cancelled. The next `asyncio.timeout`
-    in that task raises `CancelledError` instead of `TimeoutError`, and the task exits silently.
-    """
-    await asyncio.ensure_future(work)
 
 
 async def in_detached_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -43,13 +34,9 @@ async def in_detached_thread(function: Callable[P, T], *args: P.args, **kwargs: 
 
 async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> None:
     """Run the loops until all finish or one fails. Raises `ExceptionGroup`, as a `TaskGroup` does."""
-
-    async def grouped() -> None:
-        async with asyncio.TaskGroup() as group:
-            for loop in loops:
-                group.create_task(loop())
-
-    await in_own_task(grouped())
+    async with asyncio.TaskGroup() as group:
+        for loop in loops:
+            group.create_task(loop())
 
 
 async def first_of(*works: Awaitable[object]) -> None:
@@ -65,10 +52,9 @@ async def first_of(*works: Awaitable[object]) -> None:
         await asyncio.wait(running)
 
 
-async def batches(items: Iterable[T], size: int) -> AsyncIterator[list[T]]:
-    """Yield lists of at most `size` items, and let other tasks run after each full one."""
-    remaining = iter(items)
-    while batch := list(islice(remaining, size)):
+async def batches(items: Iterable[T], size: int) -> AsyncIterator[tuple[T, ...]]:
+    """Yield batches of at most `size` items, and let other tasks run after each full one."""
+    for batch in batched(items, size, strict=False):
         yield batch
         if len(batch) == size:
             await asyncio.sleep(0)

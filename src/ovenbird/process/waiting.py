@@ -91,7 +91,6 @@ async def wait_event(event: _Event, timeout_s: float | None) -> bool:
     """Wait until the event is set, and return False if the timeout comes first. The event is not cleared."""
     import asyncio  # noqa: PLC0415 - as above
 
-    # Avoid asyncio.wait_for: in Python 3.11 it loses a cancellation that arrives together with the result.
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()

@@ -11,7 +11,7 @@ async def import_web_module(name: str) -> ModuleType:
     """Import a module in a thread, apart from the one part that is not safe there.
 
     Starlette defines a protocol that derives from `Awaitable`. If another thread tests a list for being awaitable
-    meanwhile, Python 3.13 answers yes and caches that, and `asyncio.as_completed` fails for the rest of the process.
+    meanwhile, Python can answer yes and cache that, so that `asyncio.as_completed` fails from then on.
     """
     await asyncio.to_thread(importlib.import_module, "anyio.abc")
     importlib.import_module("starlette._utils")

@@ -129,7 +129,7 @@ def _misfits(
         yield "--condition does not apply to ordinary events"
 
 
-def _cells(name: str, layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> Generator[Cell, None, None]:
+def _cells(name: str, layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> Generator[Cell]:
     from ovenbird_lab.drill.guarantees.run import run_case
     from ovenbird_lab.drill.guarantees.site import running_site
 
@@ -145,7 +145,7 @@ def _cases(layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> 
     return [case for case in cases if case.applies]
 
 
-def _ordinary_cells(name: str, layout: Layout, events: Sequence[str]) -> Generator[ordinary.Cell, None, None]:
+def _ordinary_cells(name: str, layout: Layout, events: Sequence[str]) -> Generator[ordinary.Cell]:
     from ovenbird_lab.drill.guarantees.ordinary.events import require_programs
     from ovenbird_lab.drill.guarantees.ordinary.run import run_case
     from ovenbird_lab.drill.guarantees.ordinary.site import running_site

@@ -172,7 +172,7 @@ class Node:
             return owner
         try:  # the pid file is not locked, so trust its pid only if that is a daemon of this node
             inner = int(pid_file.read_text(encoding="ascii"))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         found = process.by_inner_pid(self.require_init(), inner)
         return (

@@ -8,14 +8,14 @@ drops, which is how a fault is verified. This module must only load rules in a f
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import json
 import os
 import socket
 import struct
-import threading
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Literal
 
 from ovenbird.model.cluster import Database
@@ -159,7 +159,6 @@ def _port_set(names: Sequence[str], *, outside: bool) -> str:
     return "{ " + ", ".join(f'"{port}"' for name in names for port in ports(name)) + " }"
 
 
-_CLONE_NEWNET = 0x40000000
 _DISCARD_PORT = 9
 _SEGMENT = struct.Struct("!HHIIBBHHH")
 """The TCP header (RFC 9293): ports, sequence, acknowledgement, data offset, flags, window, checksum, urgent."""
@@ -196,26 +195,11 @@ def socket_of(
 
     A short-lived thread enters the namespace and opens the socket, which stays in that namespace (setns(2)).
     """
-    made: list[socket.socket] = []
-    errors: list[OSError] = []
 
-    def make() -> None:
-        try:
-            descriptor = os.open(f"/proc/{process.pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                libc = ctypes.CDLL(None, use_errno=True)
-                if libc.setns(descriptor, _CLONE_NEWNET) != 0:
-                    number = ctypes.get_errno()
-                    raise OSError(number, os.strerror(number))
-                made.append(socket.socket(family, kind, protocol))
-            finally:
-                os.close(descriptor)
-        except OSError as error:
-            errors.append(error)
+    def make() -> socket.socket:
+        with Path(f"/proc/{process.pid}/ns/net").open("rb") as namespace:
+            os.setns(namespace, os.CLONE_NEWNET)
+        return socket.socket(family, kind, protocol)
 
-    thread = threading.Thread(target=make, name="setns")
-    thread.start()
-    thread.join()
-    if errors:
-        raise errors[0]
-    return made[0]
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(make).result()

@@ -277,7 +277,7 @@ def outcome(context: str, path: Path, value: Any) -> str:
     specs, before, warned, derived = site_of(context)
     try:
         after, warnings = admitted(changed(specs, path, value))
-    except (ValidationError, UserError):
+    except ValidationError, UserError:
         return "refused"
     now = effects(after)
     keys = {each.key for each in before}

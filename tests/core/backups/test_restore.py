@@ -52,7 +52,8 @@ Router r1 {external: {network: public}, routes: [{to: 10.9.0.0/16, via: 10.0.0.4
 Router r2 {external: {network: public}, gateways: {mode: shared, zones: [b]}}
 Network blue {cidr: 10.0.0.0/28, router: r1, mtu: 1442}
 Network blue {cidr: 10.0.0.0/29, router: r1, gateway: 10.0.0.6}
-Network blue {cidr: 10.0.0.0/28, router: r1, dns: [10.9.9.9], domain: site.internal, security_groups: [web]}
+Network blue {cidr: 10.0.0.0/28, router: r1, dns: [10.9.9.9], domain: site.internal}
+Network blue {cidr: 10.0.0.0/28, router: r1, security_groups: [web]}
 Network red {cidr: 10.0.1.0/28, router: r1, physnet: dmz, vlan: 5}
 SecurityGroup web {in: [{protocol: tcp, ports: [80], from_groups: [web]}]}
 Port vm1 {network: blue, hosts: [n1]}

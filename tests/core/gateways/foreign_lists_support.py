@@ -17,7 +17,7 @@ def member(host: str, priority: int, uuid: str = "") -> Member:
 
 
 def listed(*priorities: int) -> GatewayList:
-    members = tuple(map(member, HOSTS, priorities))
+    members = tuple(map(member, HOSTS, priorities, strict=False))
     return GatewayList(uuid="group", table="HA_Chassis_Group", column="ha_chassis", sb_name="group", members=members)
 
 

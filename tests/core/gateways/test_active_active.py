@@ -109,5 +109,6 @@ def test_policies_replace_the_hash_only_where_the_gateway_decides_the_address(
     gateways: str, external: str, families: set[str]
 ) -> None:
     inventory, _ = applied(Inventory(), f"mode: active-active, {gateways}", external=external)
-    policies = [row for row in compile_object(KEY, inventory, CompileContext()) if row.table == "Logical_Router_Policy"]
+    rows = compile_object(KEY, inventory, CompileContext())
+    policies = [row for row in rows if row.table == "Logical_Router_Policy" and row.columns["action"] != "drop"]
     assert {row.columns["match"].split(" && ")[1] for row in policies} == families

@@ -225,7 +225,7 @@ def test_gateway_router_is_connected_to_its_router_by_a_transit_switch():
         ("dnat_and_snat", "172.16.0.102"),
     }
     assert not under(rows, router, "NAT")
-    assert not [row for row in rows if row.table == "Logical_Router_Policy"]
+    assert {row.columns["action"] for row in rows if row.table == "Logical_Router_Policy"} == {"drop"}
 
 
 @pytest.mark.parametrize("router", [PINNED, SEVERAL], ids=lambda router: router.spec.gateways.mode)

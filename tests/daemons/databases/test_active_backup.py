@@ -256,6 +256,7 @@ async def test_old_active_keeps_its_data_if_it_learns_of_a_later_term_while_no_h
 ) -> None:
     """A new active host does not say that it is active while its agent restarts."""
     first, second = hosts
+    await second.start()
     await second.stop_agent()
     await promote(first)
     await write(f"tcp:{first._cluster.address}:{Database.NB.client_port}", "unreplicated")

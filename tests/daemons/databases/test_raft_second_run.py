@@ -150,7 +150,7 @@ async def test_committed_nb_transaction_is_not_reported_as_rejected(dbs: Databas
             try:
                 async with slow(dbs[Database.NB]):
                     await service.leadership.commit("a row", fill)
-            except (ConnectionLost, NotConnected, LeadershipLost):
+            except ConnectionLost, NotConnected, LeadershipLost:
                 return False  # the Raft leader changed, so the outcome is unknown rather than rejected
             return True
 

@@ -33,7 +33,7 @@ async def test_every_pair_started_at_once_through_two_hosts_follows_the_table(da
         hosts = [Records(service) for service in services]
         for pair in product(Activity, repeat=2):
             requests = [Operation(kind=Kind.UPGRADE, activity=one, host=f"h{n}") for n, one in enumerate(pair)]
-            outcomes = await asyncio.gather(*map(Records.start, hosts, requests), return_exceptions=True)
+            outcomes = await asyncio.gather(*map(Records.start, hosts, requests, strict=True), return_exceptions=True)
             started = [one for one in outcomes if isinstance(one, Operation)]
             refused = [one.code for one in outcomes if isinstance(one, Refused)]
             assert (len(started), refused) == ((2, []) if pair in ALLOWED else (1, ["busy"])), (pair, outcomes)

@@ -69,7 +69,7 @@ def tried(api: Client, body: dict) -> bool:
     """Apply a manifest and return whether an API server accepted it. Repeating it is harmless."""
     try:
         api.post("/v1/apply", body, timeout_s=LONGEST_S)
-    except (Unavailable, Timeout):
+    except Unavailable, Timeout:
         return False
     return True
 

@@ -7,7 +7,6 @@ sequence number of a TCP SYN, in the ID of a DNS query, otherwise in the payload
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import itertools
 import os
 import selectors
@@ -27,12 +26,11 @@ QUIET_S = 0.15
 ROUND_S = 5.0
 BURST = 25
 """More packets at once could overflow the socket buffers of the userspace datapath."""
-_CLONE_NEWNET, _ETH_P_ALL, _SO_RCVBUFFORCE = 0x40000000, 3, 33
+_ETH_P_ALL, _SO_RCVBUFFORCE = 3, 33
 _REQUEST, _REPLY = b"ask?", b"ans!"
 _NUMBERS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP, "icmp": socket.IPPROTO_ICMP}
 _SYN, _RST, _ACK = 2, 4, 16
 _tokens, _clients = itertools.count(), itertools.count()
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(slots=True)
@@ -50,16 +48,11 @@ class Seen:
 def entered(namespace: Path) -> Iterator[None]:
     """Move this thread into a network namespace."""
     with Path("/proc/thread-self/ns/net").open("rb") as home, namespace.open("rb") as there:
-        _setns(there.fileno())
+        os.setns(there, os.CLONE_NEWNET)
         try:
             yield
         finally:
-            _setns(home.fileno())
-
-
-def _setns(descriptor: int) -> None:
-    if _libc.setns(descriptor, _CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+            os.setns(home, os.CLONE_NEWNET)
 
 
 class Wire:

@@ -140,7 +140,7 @@ async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonRep
         return DaemonReport(pid=running.pid, alive=True), known[1]
     try:
         version = await daemon.appctl(spec, "version", timeout_s=_timeout_s(spec))
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return DaemonReport(pid=running.pid), ""
     found = _VERSION.search(version)
     _known_versions[spec.pidfile] = (running, found[0] if found else "")
@@ -160,7 +160,7 @@ async def _member_report(member: DatabaseServer) -> MemberReport:
     try:
         async with asyncio.timeout(_timeout_s(member.spec)):
             status = await member.status()
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return MemberReport(status=NOT_KNOWN)
     return member.report(status)
 
@@ -168,7 +168,7 @@ async def _member_report(member: DatabaseServer) -> MemberReport:
 async def _northd_state(spec: DaemonSpec) -> NorthdState:
     try:
         return parse_northd(await daemon.appctl(spec, "status", timeout_s=_timeout_s(spec)))
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return NorthdState.UNKNOWN
 
 
@@ -176,5 +176,5 @@ async def _connection_status(spec: DaemonSpec) -> str:
     """Return connected, not connected or unknown (ovn-controller(8), `connection-status`)."""
     try:
         return (await daemon.appctl(spec, "connection-status", timeout_s=_timeout_s(spec))).strip()
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return NOT_KNOWN

@@ -6,7 +6,7 @@ hosts without certificates of the cluster's own CA, put them into their host rep
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import Any
 
 from starlette.requests import Request
@@ -84,7 +84,7 @@ def log_calls(service: ControllerService) -> list[Call]:
             host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()
         }
         there = sorted(store.state.nodes.keys() - found.keys() - {service.node})
-        for hosts in _batches(there):
+        for hosts in batched(there, BATCH_SIZE, strict=False):
             found |= await collect(hosts)
         return {"hosts": found}
 
@@ -92,10 +92,6 @@ def log_calls(service: ControllerService) -> list[Call]:
         Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST"),
         Call(PATH, receive, Permission.MONITOR, timeout_s=ANSWER_S, method="POST"),
     ]
-
-
-def _batches(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:
-    return (tuple(hosts[at : at + BATCH_SIZE]) for at in range(0, len(hosts), BATCH_SIZE))
 
 
 def _logs_json(report: LogReport | None) -> HostLogs:

@@ -13,13 +13,12 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import is_dataclass
 from enum import Enum
 from types import UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 from starlette.requests import Request
 from starlette.routing import Route
-from typing_extensions import is_typeddict
 
 from ovenbird.api.http.boundary import (
     BAD_REQUEST,

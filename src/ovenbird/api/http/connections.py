@@ -43,7 +43,7 @@ class User:
         own = _user_name(self.number)
         try:
             login = int((proc / str(self.process) / "loginuid").read_text("ascii"))
-        except (OSError, ValueError):  # the process has exited, or the kernel does not record logins
+        except OSError, ValueError:  # the process has exited, or the kernel does not record logins
             login = _UNSET_LOGINUID
         return own if login in (_UNSET_LOGINUID, self.number) else f"{_user_name(login)} as {own}"
 

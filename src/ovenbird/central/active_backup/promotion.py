@@ -299,7 +299,7 @@ class Promotion:
             return all(
                 one.is_leader for one in await asyncio.gather(*(each.status() for each in self._servers.values()))
             )
-        except (OvsdbError, OSError):
+        except OvsdbError, OSError:
             return False
 
     async def _publish(self, step: PromotionDecision, *, is_lost: bool) -> None:

@@ -65,7 +65,7 @@ class Standby:
         """Whether all servers say that they replicate."""
         try:
             return all(await asyncio.gather(*(server.replicates() for server in self._servers)))
-        except (OvsdbError, OSError):
+        except OvsdbError, OSError:
             return False
 
     async def run(self) -> None:

@@ -56,7 +56,7 @@ async def reprobe_slow_members(
     async def view(database: Database, first: DatabaseView) -> DatabaseView:
         return replace(first, members=tuple(await asyncio.gather(*(member(database, one) for one in first.members))))
 
-    return tuple(await asyncio.gather(*map(view, Database, views)))
+    return tuple(await asyncio.gather(*map(view, Database, views, strict=False)))
 
 
 async def probe_member(cluster: Cluster, database: Database, host: Host, timeout_s: float = PROBE_TIMEOUT_S) -> Member:

@@ -76,7 +76,7 @@ async def _any_peer(
         try:
             remote = cluster.remote(peer.address, database)
             rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
-        except (OvsdbError, OvenbirdError, OSError):
+        except OvsdbError, OvenbirdError, OSError:
             return None
         return next(filter(test, rows), None)
 

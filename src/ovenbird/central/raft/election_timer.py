@@ -71,7 +71,7 @@ class ElectionTimer:
                 try:
                     await self._adjust()
                     asked_s = time.monotonic()
-                except (OvsdbError, OSError):
+                except OvsdbError, OSError:
                     pass  # the server is busy or down, which is reported elsewhere; the next check retries
             await asyncio.sleep(CHECK_INTERVAL_S)
 

@@ -62,7 +62,7 @@ async def remembered_reports(cluster: Cluster, host: Host, database: Database) -
                 tables = await connection.call("monitor_cond", request, timeout_s=deadline_s - time.monotonic())
             finally:
                 await connection.close()
-        except (OvsdbError, OvenbirdError, OSError):
+        except OvsdbError, OvenbirdError, OSError:
             return MemberReport()
         facts = next((row["initial"].get("facts", "") for row in tables.get("Node", {}).values()), "")
         return read_facts(facts).databases.get(database.short, MemberReport())
@@ -98,5 +98,5 @@ async def _reports(cluster: Cluster, asked: AbstractAsyncContextManager[Client])
             rows = (await client.transact(txn, timeout_s=READ_TIMEOUT_S)).rows(0)
             centrals = {host.name for host in cluster.centrals}
             return tuple(row for row in rows if row["name"] in centrals or not cluster.has_host_identities)
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return None

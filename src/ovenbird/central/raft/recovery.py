@@ -54,7 +54,7 @@ async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
         try:
             remote = cluster.remote(host.address, database)
             rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_S)
-        except (OvsdbError, OSError):
+        except OvsdbError, OSError:
             return MemberCopy(host=host.name)
         row = next((row for row in rows if row.name == database.value and row.has_schema), None)
         if row is None:
@@ -108,7 +108,9 @@ async def with_consistency(cluster: Cluster, layout: Layout, copies: DatabaseCop
             found = await _refuses_writes(cluster, host, silence_counts=bool(own))
         return replace(copy, is_inconsistent=found)
 
-    return replace(copies, members=tuple(await asyncio.gather(*map(marked, cluster.centrals, copies.members))))
+    return replace(
+        copies, members=tuple(await asyncio.gather(*map(marked, cluster.centrals, copies.members, strict=True)))
+    )
 
 
 async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool) -> bool:

@@ -186,7 +186,7 @@ def stray_hint(root: Path = Path("/")) -> str:
         host = parse_cluster(layout.cached_cluster_file.read_text("utf-8")).cluster.host(node_name(layout))
         if host is None or has_address(host, layout):
             return ""
-    except (UserError, OSError):
+    except UserError, OSError:
         return ""
     return (
         f"it has the keys of {host.name} but not its address {host.address}; restore that address or, if this machine "
@@ -207,6 +207,6 @@ def no_server_hint(root: Path = Path("/")) -> str:
                 f"TOKEN`; you can also {login}, or start a lab with `ovenbird lab up`"
             )
         centrals = ", ".join(f"{host.name} ({host.address})" for host in read_cluster_config(layout).cluster.centrals)
-    except (UserError, OSError):
+    except UserError, OSError:
         return f"run this as root on a central host, or {login}"
     return f"run this as root on a central host: {centrals}; or {login}"

@@ -254,7 +254,7 @@ class PlannedMove:
             await self._store.wait_for(
                 lambda: all(each not in known or known[each].silent for each in requests), timeout_s=SUPPRESS_TIMEOUT_S
             )
-        except (OvsdbError, TimeoutError):
+        except OvsdbError, TimeoutError:
             return False
         finally:
             await asyncio.sleep(IN_FLIGHT_S)

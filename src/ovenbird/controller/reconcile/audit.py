@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from itertools import batched
 from typing import Any
 
 from ovenbird.model.objects.kinds import Key
@@ -42,9 +43,7 @@ async def differing(keys: Iterable[Key], planner: Planner) -> set[Key]:
 
 
 async def _slices(keys: Iterable[Key], planner: Planner) -> AsyncIterator[tuple[Sequence[Key], Plan]]:
-    ordered = sorted(keys)
-    for start in range(0, len(ordered), SLICE):
-        part = ordered[start : start + SLICE]
+    for part in batched(sorted(keys), SLICE, strict=False):
         yield part, planner(part)
         await asyncio.sleep(0)
 

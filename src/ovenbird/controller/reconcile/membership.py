@@ -102,7 +102,7 @@ class Installations:
         """Return the Raft cluster ID of a server that has quorum, "" for an active standalone one, otherwise None."""
         try:
             rows = await probe_server(remote, tls=tls_of(self._store.cluster), timeout_s=PROBE_S)
-        except (OvsdbError, OSError, ValueError):
+        except OvsdbError, OSError, ValueError:
             return None
         return next((row.cid or "" for row in rows if row.name == Database.OVENBIRD.value and row.connected), None)
 

@@ -41,7 +41,7 @@ def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
     try:
         stored = json.loads(state.marks.get(MAINTENANCE_MARK, "null"))
         return MaintenanceRequest(**{**stored, "databases": tuple(stored["databases"]), "done": tuple(stored["done"])})
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import Enum
+from itertools import batched
 from typing import Any, NamedTuple
 
 from ovenbird.controller.store.records import UnreadableRow, object_row, read_object
@@ -87,7 +88,7 @@ class Batch(NamedTuple):
 
 def pack(changes: Sequence[Change], revision: int, *, part_objects: int = PART_OBJECTS) -> list[Batch]:
     """Return the batches of one change."""
-    parts = (changes[at : at + part_objects] for at in range(0, len(changes), part_objects))
+    parts = batched(changes, part_objects, strict=False)
     return [_make_batch((revision, number), [_entry(change) for change in part]) for number, part in enumerate(parts)]
 
 

@@ -127,7 +127,7 @@ async def _json(*argv: str) -> list[dict[str, Any]]:
 def _value(name: str) -> int:
     try:
         return int((SETTINGS / name).read_text(encoding="ascii"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -200,7 +200,7 @@ def _declared(row: Any) -> Declared | None:
             assigned=Assigned(**assigned, others=others),
             revision=row["revision"],
         )
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
 
 
@@ -213,5 +213,5 @@ def _remembered(file: Path) -> tuple[RoutedNetwork, ...]:
     try:
         stored = json.loads(file.read_text(encoding="utf-8"))
         return tuple(RoutedNetwork(**{**each, "behind": tuple(map(tuple, each["behind"]))}) for each in stored)
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         return ()

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import batched
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.kernel import KernelConntrack
@@ -67,8 +68,8 @@ class Conntrack:
         if not messages:
             return
         async with self.bridge() as bridge:
-            for at in range(0, len(messages), BATCH):
-                await bridge.execute(messages[at : at + BATCH])
+            for batch in batched(messages, BATCH, strict=False):
+                await bridge.execute(batch)
 
     async def dpctl(self, command: str, *arguments: str) -> str:
         """Run a command of ovs-dpctl(8) on br-int's datapath."""

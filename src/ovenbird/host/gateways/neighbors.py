@@ -93,7 +93,7 @@ class NeighborSharing:
                         self._sent_s = {one: self._sent_s[one] for one in neighbors if one in self._sent_s}
                         seen = copy.version
                     await self._send(neighbors)
-                except (OSError, EOFError, OvenbirdError, OvsdbError):
+                except OSError, EOFError, OvenbirdError, OvsdbError:
                     await asyncio.sleep(IDLE_POLL_S)  # a daemon is restarting, which its supervisor reports
                 await asyncio.sleep(TICK_S)
         return kept if was_outage else []

@@ -81,7 +81,7 @@ def last_move(layout: Layout, interface: str) -> LastMove | None:
     """Return the last move of an interface, if there was one."""
     try:
         return LastMove(**json.loads(_file(layout, interface).read_text(encoding="utf-8")))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 

@@ -12,7 +12,7 @@ import heapq
 import math
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import aclosing
 
 from ovenbird.host.conntrack.kernel import Events, KernelConntrack
@@ -138,7 +138,7 @@ class Follower:
         if is_complete:
             self._audit_due_s = now_s + audit_interval_s(await self._table.count())
 
-    async def _drop_if_gone(self, connections: Connections, keys: list[bytes]) -> None:
+    async def _drop_if_gone(self, connections: Connections, keys: Sequence[bytes]) -> None:
         if isinstance(self._table, KernelConntrack):  # its dump can miss an entry while the table changes
             for key, entry in zip(keys, await self._table.lookup(keys), strict=True):
                 self._take(key, entry)

@@ -72,7 +72,7 @@ def _used(layout: Layout) -> Datapath | None:
     """Return the datapath used so far in this boot, or None if unknown."""
     try:
         return Datapath(_file(layout).read_text(encoding="ascii").strip())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # Older agents wrote no file, but the options of their ovs-vswitchd reveal the userspace datapath.
         running = daemon.find(daemons.vswitchd(layout, Datapath.NETDEV))
     if running is None:

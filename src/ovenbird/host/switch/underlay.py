@@ -155,7 +155,7 @@ def read_underlay(remembered: Path) -> Underlay | None:
     """Return the record, or None if there is none."""
     try:
         known = json.loads(remembered.read_text(encoding="utf-8"))
-    except (FileNotFoundError, ValueError):  # a power loss may leave the file empty
+    except FileNotFoundError, ValueError:  # a power loss may leave the file empty
         return None
     known.pop("former", None)
     return Underlay(**{**known, "addresses": tuple(known["addresses"]), "routes": tuple(known["routes"])})

@@ -93,7 +93,7 @@ class TunnelProbes:
             try:
                 async with ProbeConnection(self._layout.openflow_socket(INTEGRATION_BRIDGE)) as bridge:
                     await self._probe(bridge)
-            except (OSError, EOFError):  # TimeoutError is an OSError
+            except OSError, EOFError:  # TimeoutError is an OSError
                 self._obstacle = "ovs-vswitchd does not respond"
             except OvenbirdError as error:
                 self._obstacle = error.message

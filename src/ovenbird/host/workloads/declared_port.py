@@ -212,6 +212,6 @@ def _reference(row: Mapping[str, Any], field: str, also: str = "") -> str:
     try:
         spec = json.loads(row["spec"])
         name = spec.get(field) if not also or spec.get(also) is not None else None
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return ""
     return name if isinstance(name, str) else ""

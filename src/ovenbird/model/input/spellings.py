@@ -51,7 +51,7 @@ def _is_null(value: Any, path: Path) -> bool:
     try:
         for part in path:
             value = value[part]
-    except (LookupError, TypeError):  # the value has moved, and is also recorded at its new path
+    except LookupError, TypeError:  # the value has moved, and is also recorded at its new path
         return False
     return value is None
 

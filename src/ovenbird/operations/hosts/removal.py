@@ -113,7 +113,7 @@ class HostRemoval(Procedure):
         """Run the next step. An operation that fails returns its host to service first."""
         try:
             return await self.next_step(operation)
-        except (Refused, UserError):
+        except Refused, UserError:
             await self.undo(operation)
             raise
 

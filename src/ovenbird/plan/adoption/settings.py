@@ -184,7 +184,7 @@ def cluster_settings(found: ExistingOvn) -> dict[str, Any]:
     texts = [found.values.get(Setting("NB_Global", ROOT, "options", key), "") for key in BFD_KEYS]
     if any(texts):
         defaults = (_OVS_BFD.min_rx_ms, _OVS_BFD.min_tx_ms, _OVS_BFD.mult)
-        min_rx_ms, min_tx_ms, mult = map(_number, texts, defaults, _MIN_BFD, _MAX_BFD)
+        min_rx_ms, min_tx_ms, mult = map(_number, texts, defaults, _MIN_BFD, _MAX_BFD, strict=True)
         kept["own_bfd"] = Bfd(min_rx_ms=min_rx_ms, min_tx_ms=min_tx_ms, mult=mult)
     return kept
 

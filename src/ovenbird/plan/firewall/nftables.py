@@ -43,7 +43,7 @@ def _rule(statements: list[dict[str, Any]], sets: Mapping[str, Any]) -> Iterator
         elif kind not in ("log", "counter"):
             try:
                 matches += _matches(body, sets) if kind == "match" else [Match(kind)]
-            except (KeyError, TypeError, ValueError):
+            except KeyError, TypeError, ValueError:
                 matches.append(Match("unknown"))
 
 

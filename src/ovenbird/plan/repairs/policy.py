@@ -108,6 +108,9 @@ REJOINS = _required(Action.RESTART, _MEMBER, "must rejoin, because it was remove
 OTHER_SCHEMA = Rule(
     action=Action.RESTART, daemon="An active-backup standby", symptom="lacks the active schema", ignores_pause=True
 )
+UNCHECKED_FILE = _required(
+    Action.KILL, "An active-backup server", "was restarted by its own monitor, without a check of its file"
+)
 OTHER_REMOTES = _required(Action.RESTART, "ovn-northd, or the SB relay", "has the addresses of former central hosts")
 OTHER_CLUSTER = _required(Action.KILL, "The SB relay", "has the content of an SB that was replaced")
 RELAY_BACKS_OFF = Rule(
@@ -141,7 +144,7 @@ MISSED_CHANGES = _required(Action.RECOMPUTE, _CONTROLLER, "was paused, or must s
 RULES = (
     *(EXITED, HUNG_AND_BLOCKING, HUNG_SWITCH, HUNG_USERSPACE_DATABASE, HUNG),
     *(JOIN_STUCK, LEAVING_LEADER, CANNOT_WRITE, MUST_NOT_VOTE, REWOUND, REJOINS),
-    *(OTHER_SCHEMA, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF),
+    *(OTHER_SCHEMA, UNCHECKED_FILE, OTHER_REMOTES, OTHER_CLUSTER, RELAY_BACKS_OFF),
     *(FLOWS_LOST, FLOWS_CHANGED, STALE_FLOWS, UNCLAIMED, MISSED_CHANGES),
 )
 

@@ -97,7 +97,7 @@ def read_reported_state(text: str) -> ReportedState:
             written=int(stored["written"]),
             repairs={str(host): int(at_ms) for host, at_ms in stored.get("repairs", {}).items()},
         )
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return ReportedState()
 
 

@@ -84,7 +84,7 @@ def set_realtime(pid: int, threads: frozenset[str]) -> bool:
             if name in threads:
                 how = os.SCHED_RR | os.SCHED_RESET_ON_FORK
                 os.sched_setscheduler(int(task.name), how, os.sched_param(REALTIME))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True  # a thread has just exited
     except OSError as error:
         _log.warning(PRIORITY_NOT_SET, extra={"pid": pid, "error": str(error)})

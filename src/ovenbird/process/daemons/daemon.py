@@ -115,7 +115,7 @@ def find(spec: DaemonSpec) -> Running | None:
         pid = int(read_small_file(spec.pidfile))
         command = read_small_file(f"/proc/{pid}/cmdline")
         running = process_of(pid)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if running is None or command.partition("\0")[0].rpartition("/")[2] != spec.program:
         return None
@@ -287,7 +287,7 @@ async def is_responsive(spec: DaemonSpec) -> bool:
     """Whether the daemon's main loop is running, that is, its control socket responds."""
     try:
         await appctl(spec, "version")
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return False
     return True
 
@@ -335,5 +335,5 @@ async def stop_or_kill(spec: DaemonSpec) -> None:
     try:
         async with asyncio.timeout(STOP_TIMEOUT_S):  # even if it is busy
             await stop(spec)
-    except (Timeout, TimeoutError):
+    except Timeout, TimeoutError:
         await kill(spec)

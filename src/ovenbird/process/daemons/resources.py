@@ -56,7 +56,7 @@ def raise_limit(pid: int) -> None:
             if soft < hard:
                 resource.prlimit(pid, resource.RLIMIT_NOFILE, (hard, hard))
                 _log.warning(NOT_RAISED, extra={"pid": pid, "limit": hard, "wanted": WANTED_LIMIT})
-    except (ProcessLookupError, PermissionError):  # it also takes that capability to ask about BIRD, another user
+    except ProcessLookupError, PermissionError:  # it also takes that capability to ask about BIRD, another user
         return
 
 

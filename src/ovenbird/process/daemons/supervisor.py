@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.model.reports.facts import Withheld
-from ovenbird.plan.repairs.policy import OTHER_REMOTES, STABLE_S, start_delay_s
+from ovenbird.plan.repairs.policy import OTHER_REMOTES, STABLE_S, UNCHECKED_FILE, start_delay_s
 from ovenbird.process.agent_state import repair_pause, withheld
 from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons import resources as open_files
@@ -204,7 +204,7 @@ class DaemonSupervisor:
             if daemon.find(self.spec) is not None:
                 if not self.spec.has_monitor:  # it was adopted with one, but must not skip `before_start`
                     with suppress(Timeout):
-                        await daemon.kill(self.spec)
+                        await repairs.make(UNCHECKED_FILE, self.spec)
                 return
             now = daemon.process_of(dead.parent)
             if now is None or now.started != monitor.started:

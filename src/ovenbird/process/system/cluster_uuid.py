@@ -15,7 +15,7 @@ def read_cluster_uuid(layout: Layout) -> str:
     """Return the UUID of this host's cluster, or "" if this host has not learned it yet."""
     try:
         return as_uuid(layout.cluster_uuid_file.read_text("ascii"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

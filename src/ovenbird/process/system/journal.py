@@ -57,7 +57,7 @@ class JournalHandler(logging.StreamHandler):  # type: ignore[type-arg]
         """Send one entry."""
         try:
             self._socket.sendto(self._entry(record), self._path)
-        except (OSError, TypeError, ValueError):
+        except OSError, TypeError, ValueError:
             super().emit(record)
 
     def close(self) -> None:

@@ -127,7 +127,7 @@ class Server:
             while True:
                 if await reader.readexactly(TOKEN_BYTES) == session.token:
                     session.token = b""
-        except (OSError, EOFError, ValueError):
+        except OSError, EOFError, ValueError:
             writer.close()
 
     async def _serve_udp(self, listener: socket.socket) -> None:
@@ -190,7 +190,7 @@ class Client:
                 self._socket.send(token)
                 self.accepted.set()
             self._head = (self._head + rest[:TOKEN_BYTES])[:TOKEN_BYTES]
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             asyncio.get_running_loop().remove_reader(self._socket)
             _resets[self._case] += 1
         except OSError:  # the server's check counts a broken connection

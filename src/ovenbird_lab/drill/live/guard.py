@@ -35,7 +35,7 @@ def recorded_drains(record: Path = RECORD) -> list[str]:
     """Return the gateways that drills have drained and not yet undrained."""
     try:
         return [str(name) for name in json.loads(record.read_text(encoding="utf-8"))["drained"]]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return []
 
 

@@ -13,6 +13,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv6Network
+from itertools import batched
 from typing import Any, Protocol
 
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout
@@ -184,8 +185,8 @@ def delete_written_ports(api: Api) -> None:
     """Delete the ports that the writer declared, in batches that a small cluster can handle."""
     there = api.get("/v1/objects", query={"kind": "Port"})["objects"]
     names = sorted(str(item["name"]) for item in there if str(item["name"]).startswith(writer.PREFIX))
-    for start in range(0, len(names), DELETE_BATCH_SIZE):
-        part = [{"kind": "Port", "name": name} for name in names[start : start + DELETE_BATCH_SIZE]]
+    for batch in batched(names, DELETE_BATCH_SIZE, strict=False):
+        part = [{"kind": "Port", "name": name} for name in batch]
         api.post("/v1/delete", {"objects": part, "dry_run": False})
 
 

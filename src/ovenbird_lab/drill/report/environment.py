@@ -62,7 +62,7 @@ def commit() -> str:
             subprocess.run([*git, *words], capture_output=True, text=True, timeout=VERSION_TIMEOUT_S, check=True).stdout
             for words in (["rev-parse", "--short=8", "HEAD"], ["status", "--porcelain", "--", "."])
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return UNKNOWN
     return head.strip() + ("-dirty" if changes else "")
 
@@ -70,7 +70,7 @@ def commit() -> str:
 def _version_of(*argv: str) -> str:
     try:
         output = subprocess.run(argv, capture_output=True, text=True, timeout=VERSION_TIMEOUT_S, check=False).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return UNKNOWN
     found = _VERSION.search(output.partition("\n")[0])
     return found[0] if found else UNKNOWN

@@ -27,7 +27,7 @@ def configure(lab: Lab, **fields: object) -> None:
     before, text = _agent_starts(lab), json.dumps(document("Cluster", cluster["name"], cluster["spec"] | fields))
     LabApi(lab).post("/v1/apply", {"documents": [{"file": "drill", "text": text}]})
     for _ in attempts(RESTART_S, POLL_S):
-        if all(map(int.__gt__, _agent_starts(lab), before)):
+        if all(map(int.__gt__, _agent_starts(lab), before, strict=True)):
             return
     raise Timeout(f"the agents did not restart with the new settings within {RESTART_S:g} s", subject=lab.name)
 

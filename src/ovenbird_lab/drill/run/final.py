@@ -172,7 +172,7 @@ def _arp_responders(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
     try:
         command = arp_command(arp_arguments(lab, testbed, duration_s=ARP_S))
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
-    except (OvenbirdError, OSError):
+    except OvenbirdError, OSError:
         return {}
     with process:
         try:

@@ -250,7 +250,7 @@ def hold_fault(site: Site, fault: faults.Fault, for_s: float) -> None:
     while fault.stays:
         try:
             return fault.heal()
-        except (OvenbirdError, OSError):
+        except OvenbirdError, OSError:
             if time.monotonic() > deadline_s or site.stopping.wait(FAULT_RETRY_S):
                 raise
     return None

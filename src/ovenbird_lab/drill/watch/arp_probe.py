@@ -23,9 +23,9 @@ import socket
 import struct
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
-CLONE_NEWNET = 0x40000000
 ETH_P_ALL, ETH_P_ARP = 0x0003, 0x0806
 SO_ATTACH_FILTER, SO_TIMESTAMPNS, SOL_PACKET, PACKET_IGNORE_OUTGOING = 26, 35, 263, 23
 ARP = struct.Struct("!HHBBH6s4s6s4s")
@@ -44,13 +44,8 @@ FILTER = (
 
 def enter(namespace: str) -> None:
     """Move this process into a network namespace. Existing sockets stay in their namespace (setns(2))."""
-    descriptor = os.open(namespace, os.O_RDONLY)
-    try:
-        libc = ctypes.CDLL(None, use_errno=True)
-        if libc.setns(descriptor, CLONE_NEWNET) != 0:
-            raise OSError(ctypes.get_errno(), "setns", namespace)
-    finally:
-        os.close(descriptor)
+    with Path(namespace).open("rb") as file:
+        os.setns(file, os.CLONE_NEWNET)
 
 
 def sender_in(namespace: str, interface: str) -> tuple[socket.socket, bytes]:

@@ -95,7 +95,7 @@ class RecomputeWatch:
             for name, path in list(files.items()):
                 try:
                     computed, waited, _ = path.read_text(encoding="ascii").split()
-                except (OSError, ValueError):  # the process has exited
+                except OSError, ValueError:  # the process has exited
                     del files[name]
                 else:
                     self._samples.setdefault(name, []).append(Sample(time.time_ns(), int(computed), int(waited)))

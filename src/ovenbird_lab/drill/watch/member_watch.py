@@ -117,9 +117,9 @@ class MemberWatch:
             while True:
                 try:
                     await self._follow()
-                except (ConnectionRefusedError, FileNotFoundError, OvenbirdError):
+                except ConnectionRefusedError, FileNotFoundError, OvenbirdError:
                     self._set_visibility(OFF)
-                except (OvsdbError, OSError):
+                except OvsdbError, OSError:
                     self._set_visibility(UNKNOWN)
                 self._refresh.set()
                 await asyncio.sleep(RETRY_S)
@@ -193,6 +193,6 @@ class MemberWatch:
     async def _query_role(self) -> MemberRole:
         try:
             status = await member_status(self.place.control(), self.place.database, timeout_s=QUERY_TIMEOUT_S)
-        except (OvsdbError, OvenbirdError, OSError):
+        except OvsdbError, OvenbirdError, OSError:
             return MemberRole(UNKNOWN)
         return MemberRole(status.role or UNKNOWN, status.term, status.sid, status.cid)

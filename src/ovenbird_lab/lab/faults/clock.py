@@ -73,7 +73,7 @@ class ClockJump(Fault):
         last = log.read_text(encoding="utf-8", errors="replace").rstrip().rpartition("\n")[2]
         try:
             at_s = datetime.fromisoformat(json.loads(last)["at"]).timestamp()
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             return False
         return abs(at_s - time.time() - self.offset_s) < max(30.0, abs(self.offset_s) / 10)
 

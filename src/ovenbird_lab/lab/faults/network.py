@@ -397,7 +397,7 @@ class Delay(Fault):
         while not over.is_set():
             try:
                 self._relay(over)
-            except (OSError, OvenbirdError):
+            except OSError, OvenbirdError:
                 over.wait(_RETRY_S)
 
     def took_effect(self) -> bool:

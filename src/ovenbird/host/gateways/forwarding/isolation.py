@@ -118,6 +118,6 @@ async def _follows_sb(chassis: Chassis, southbound: Southbound) -> bool:
         return False
     try:
         status = await daemon.appctl(chassis.controller_spec, "connection-status", timeout_s=QUERY_TIMEOUT_S)
-    except (OvsdbError, OSError):
+    except OvsdbError, OSError:
         return False
     return status.strip() == "connected"
