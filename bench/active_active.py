@@ -6,8 +6,6 @@ It needs root and an idle machine. Both routers are active on the gateway that l
 them under the same fault.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -15,8 +15,6 @@ same kind, because it stores the desired state before it writes NB.
 Prints one JSON line with times in seconds: `peer` is the time of ovsdbapp, and `ratio` is peer / ours.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

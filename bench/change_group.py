@@ -10,8 +10,6 @@ The time is measured until the guest's host has the new flow.
 One lab is grown to each size in turn. Prints JSON lines for each size; `--plot` draws all sizes as SVG.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -12,8 +12,6 @@ NB and the Ovenbird database are three-member Raft clusters on loopback.
 Prints one JSON line with medians in milliseconds. `ratio` is peer / ours with many ports.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -18,8 +18,6 @@ For the other events they run one at a time, because the writes of one client de
 Prints one JSON line per event with medians in milliseconds. `lost` counts acknowledged writes that are missing.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

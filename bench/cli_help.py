@@ -7,8 +7,6 @@ The limit is a Python interpreter that starts and does nothing. There is no comp
 Prints one JSON line.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import subprocess

@@ -15,8 +15,6 @@ Two thirds of Ovenbird's time is spent in the server, which builds its whole rep
 time: a fifth for JSON decoding, type conversion and allocation, and a twentieth for reading every column.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

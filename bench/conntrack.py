@@ -6,8 +6,6 @@ Prints one JSON line for each size: the CPU time of a pass over the table, of th
 and the most CPU time that one turn of the event loop has taken. It raises nf_conntrack_max while it runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import resource

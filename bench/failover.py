@@ -10,8 +10,6 @@ The outage is the longest gap in the pings of workloads behind a sample of the r
 Prints one JSON line for each size, with medians in milliseconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

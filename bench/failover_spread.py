@@ -8,8 +8,6 @@
 The two take turns. Prints one JSON line, with medians in milliseconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -5,8 +5,6 @@
 It compiles N and then 10 N objects for a real ovn-northd, and compares the flows that they add to an empty site.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """Plots measurements against the size of a network or a cluster, with one line per measurement."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ovenbird_lab.drill.report.svg import Markup, join, tag

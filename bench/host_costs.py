@@ -1,7 +1,5 @@
 """Measures what the hosts of an idle lab use, and how long requests to it take."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -6,8 +6,6 @@ It needs root. `--simulated` adds simulated compute hosts (`bench.simulated_host
 gateways and one compute host, up to 500 hosts by default. `--real` builds labs in which every host has its daemons.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -5,8 +5,6 @@
 It uses the lab of `bench.failover`. All routers are active on the measured gateway.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

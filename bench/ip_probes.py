@@ -6,8 +6,6 @@ It needs root and an idle machine. The gateway serves one dual-stack router.
 The probes are turned on and off in turn.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import time

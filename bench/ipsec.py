@@ -6,8 +6,6 @@ The peer for the failover is that lab without encryption.
     scripts/bench kernel-ipsec
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

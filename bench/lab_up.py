@@ -10,8 +10,6 @@ Prints one JSON line. `cpu_s` has the CPU time of the median run: that of the wh
 The rest is mostly that of the commands `init`, `host add` and `join`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

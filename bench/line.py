@@ -1,7 +1,5 @@
 """The JSON line that a benchmark prints: its results, its goals, and whether the goals are met."""
 
-from __future__ import annotations
-
 import json
 import operator
 from collections.abc import Mapping

@@ -15,8 +15,6 @@ Writes continue throughout, through the API of another host; `pause` is the long
 Prints one JSON line with times in seconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -3,8 +3,6 @@
 Each writes one small transaction after another and records when it was acknowledged.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import time

@@ -13,8 +13,6 @@ Prints one JSON line for `--ports` and one for `--great`. The latter has no peer
 healthy afterwards. `cpu_s` has the CPU time of each kind of process, which depends little on other load.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

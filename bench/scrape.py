@@ -13,8 +13,6 @@ has workloads behind every router, which is how SB represents routers that share
 Prints one JSON line with medians in milliseconds. `share` is ours as a fraction of the 15 s scrape interval.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -9,8 +9,6 @@ of one TCP connection while the others are being replicated. With the kernel dat
 agents' CPU time with a large table.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -8,8 +8,6 @@ has the agent's monitors of SB, and a third connection that stands for ovn-contr
 While it runs, it answers each line of its input with what all hosts have received so far (`Traffic`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -8,8 +8,6 @@ repeatedly. The medians are reported.
 Prints two JSON lines: `ours` is with TLS, `peer` is without, and `ratio` is ours / peer.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -1,7 +1,5 @@
 """Checks real API responses against the schemas in the OpenAPI document."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """What test runs share: downloads, root file systems and packages. The cache is outside the checkout."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -7,8 +7,6 @@ when and why it loses leadership, and each heartbeat of another leader that it s
 and an unfenced one omits the epoch check. Together they show which mechanism prevents stale writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sys

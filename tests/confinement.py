@@ -4,8 +4,6 @@ pytest loads this module as a plugin, before any conftest.py. Child processes in
 PYTEST_DONT_REWRITE, because it may have been imported before.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

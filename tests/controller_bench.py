@@ -1,7 +1,5 @@
 """A cluster's databases and controller candidates on loopback, for controller tests and benchmarks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """Finds the references to the manual in Ovenbird's messages, units and examples."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

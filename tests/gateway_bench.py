@@ -1,7 +1,5 @@
 """Simulated chassis that exist only in the databases, so that tests control their health and their active routers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Measures a gateway failover from both sides: the outage in a workload, and duplicate ARP replies upstream."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -7,8 +7,6 @@ Clusters are expensive, so the tests of a module share them. The next test gets 
 - the next test needs another topology (tests/lab/labs.py).
 """
 
-from __future__ import annotations
-
 import pytest
 from tests.hosts.machine import logs_folder, save_journals
 from tests.lab.labs import LABS, topology_of

@@ -1,7 +1,5 @@
 """The third outcome of a test: the machine disturbed a measurement, so the test has neither passed nor failed."""
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 import pytest

@@ -7,8 +7,6 @@ that reach the mutated statement, fastest first, until one fails or the mutant's
 
 # ruff: noqa: T201
 
-from __future__ import annotations
-
 import argparse
 import ast
 import gc

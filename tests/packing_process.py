@@ -6,8 +6,6 @@ It declares `wide` with `PORTS` ports, prints "stored", unpacks PARTS parts of t
 to be killed. It runs the real controller code, paused between two steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

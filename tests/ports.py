@@ -5,8 +5,6 @@ to the next caller, or to any outgoing connection. These ports lie below the eph
 takes them from blocks of its own.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

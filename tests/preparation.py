@@ -1,7 +1,5 @@
 """Downloads and builds what tests need before they start, because pytest has no network (tests/confinement.py)."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import subprocess

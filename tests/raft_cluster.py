@@ -4,8 +4,6 @@ Every member is a child process with its own directory, so killing the children 
 nothing behind.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

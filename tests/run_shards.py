@@ -3,8 +3,6 @@
 Nothing is retried. Each shard's log, JUnit file and result are in reports/tests.
 """
 
-from __future__ import annotations
-
 import difflib
 import fnmatch
 import os

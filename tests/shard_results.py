@@ -1,7 +1,5 @@
 """The last result of each shard, for `scripts/test-all --resume` and `--status`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -4,8 +4,6 @@ Every test is in exactly one shard, which tests/core/test_shards.py checks. Thre
 is a test of scripts/test, and whether it is marked `quiet`. A shard must take less than 25 minutes on two cores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Polls for a result with a deadline instead of sleeping, and reports the last result on a timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

@@ -3,8 +3,6 @@
 The text before the first of `SECTIONS` is written by hand, and is kept. A test compares the page with this output.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

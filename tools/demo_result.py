@@ -1,7 +1,5 @@
 """Prints the JSON result of `ovenbird drill run` for scripts/demo. Exits with 1 if the drill did not run."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 hatchling loads this file (see pyproject.toml).
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The Python libraries that the Debian package bundles, cached between builds."""
 
-from __future__ import annotations
-
 import platform
 import re
 import subprocess

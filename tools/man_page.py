@@ -1,7 +1,5 @@
 """The man page ovenbird(1), generated from the commands' own help."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterable, Iterator
 from datetime import datetime

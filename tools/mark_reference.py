@@ -1,7 +1,5 @@
 """`python -m tools.mark_reference` writes the table of marks in docs/reference/files.md from the declared keys."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

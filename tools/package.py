@@ -3,8 +3,6 @@
 The package carries its own interpreter and libraries, so it fits every Debian release (ADR 0065).
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import math

@@ -1,7 +1,5 @@
 """Cuts a release, and builds its files: the sdist, the wheel, and an apt repository with the package."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """`python -m tools.repair_reference` writes the table in docs/reference/repairs.md from the repair policy."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

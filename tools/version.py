@@ -7,8 +7,6 @@ Sources are a release if they have the digest that `scripts/release --cut` has r
 is in every clone and archive, and any later change invalidates it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

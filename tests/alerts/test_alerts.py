@@ -6,8 +6,6 @@ production, does not count. `scripts/alerts` runs these tests. The alerts about 
 tests/kernel/ipsec checks their metrics instead.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

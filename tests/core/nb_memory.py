@@ -4,8 +4,6 @@ The rules (RFC 7047): a row of a non-root table exists only while a set contains
 fails the transaction; a weak one is dropped; indexed names are unique; a UUID can be inserted only once.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A valid host report, and variants of it with an invalid value in one field."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Any

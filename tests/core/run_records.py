@@ -1,7 +1,5 @@
 """Synthetic drill run records: one gateway crash, with parameters for what went wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """The sample network that most core tests of compilation and diffing use."""
 
-from __future__ import annotations
-
 from ovenbird.model.objects.kinds import (
     Assigned,
     BalancedPort,

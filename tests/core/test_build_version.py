@@ -1,7 +1,5 @@
 """Each build's version sorts after the previous one for dpkg, pip and the agents."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The capabilities of OVN versions, and which component provides each feature."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.plan.capabilities import FEATURES, Capabilities, Provider, feature_support

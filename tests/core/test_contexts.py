@@ -1,7 +1,5 @@
 """Client contexts on a user's machine, which are stored in files that only that user can read."""
 
-from __future__ import annotations
-
 import stat
 import time
 from pathlib import Path

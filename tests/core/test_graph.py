@@ -1,7 +1,5 @@
 """`ovenbird graph`: a router's edge is labeled with its active gateway, and many ports collapse into one box."""
 
-from __future__ import annotations
-
 from typing import Any
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """Every manifest that the manual shows is accepted by the parser."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rate limiting of requests: a burst, and then a fixed rate."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.api.http.rate_limit import PRUNE_THRESHOLD, RateLimiter

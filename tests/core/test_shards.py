@@ -1,7 +1,5 @@
 """Every test is in exactly one shard, and the runner reports what happened to it."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The manual and the source use standard terms; see docs/reference/glossary.md."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Identifying the caller on a Unix socket: the user and, with sudo, the login user."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import socket

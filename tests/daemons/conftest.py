@@ -1,7 +1,5 @@
 """Database servers that the tests of a module share. Each test starts with all members up and no rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

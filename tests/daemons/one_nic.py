@@ -3,8 +3,6 @@
 The host's eth0 and eth1 are connected to far0 and far1 in a second namespace, which has the default gateways.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import struct

@@ -1,7 +1,5 @@
 """A private NB, SB and ovn-northd on unix sockets in a directory, as children of the test."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from functools import partial

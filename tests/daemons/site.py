@@ -3,8 +3,6 @@
 Killing the site's init process makes the kernel kill all its processes, whatever state a test left them in.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A cluster of three machines with active-backup databases: two central hosts, and one that is not central."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 A BMC has its own address, and responds even while its machine hangs, is partitioned, or is powered off.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

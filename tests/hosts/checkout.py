@@ -1,7 +1,5 @@
 """Copies this checkout to another Debian system, with the Python packages that scripts/setup installs there."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 h1 runs the databases and is not a chassis. h2 and h3 are the gateways, and run the guests.
 """
 
-from __future__ import annotations
-
 import json
 from abc import ABC, abstractmethod
 from dataclasses import dataclass

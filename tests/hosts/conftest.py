@@ -1,7 +1,5 @@
 """Fixtures for tests on machines. The machines are removed afterwards; their root file systems stay cached."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

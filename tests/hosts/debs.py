@@ -1,7 +1,5 @@
 """Builds Ovenbird's Debian packages for the test machines."""
 
-from __future__ import annotations
-
 import functools
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What `test_fencing_packages.py` shares with other tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.hosts.images import root_with

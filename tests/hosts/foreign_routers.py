@@ -1,7 +1,5 @@
 """A cluster for Neutron or Incus, and the failovers in which their router is compared with a declared one."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

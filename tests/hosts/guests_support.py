@@ -1,7 +1,5 @@
 """What `test_guests.py` shares with other tests."""
 
-from __future__ import annotations
-
 import re
 
 from tests.cache import CHECKOUT

@@ -1,7 +1,5 @@
 """An OVN that is built by hand from Debian's packages on h1 to h3. h2 and h3 are its gateways."""
 
-from __future__ import annotations
-
 from tests.hosts.images import root_with_all
 from tests.hosts.manual import CENTRAL, Site
 from tests.waiting import eventually_sync

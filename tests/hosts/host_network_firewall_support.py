@@ -1,7 +1,5 @@
 """What `test_host_network_firewall.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path

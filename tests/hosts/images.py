@@ -4,8 +4,6 @@ Each is the smallest system that boots. The packages that Ovenbird needs are in 
 The cache is outside the checkout, and is keyed by a hash of all inputs. Machines never write to these file systems.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

@@ -1,7 +1,5 @@
 """Debian's Incus on h2 and h3, with a tiny image."""
 
-from __future__ import annotations
-
 from tests.hosts.manual import Site
 
 _IMAGE = r"""

@@ -3,8 +3,6 @@
 Daemon and lab tests need only that and a network namespace. Tests that need systemd are in `test_debian13.py`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

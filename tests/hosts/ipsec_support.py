@@ -1,7 +1,5 @@
 """What `test_ipsec.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.host.ipsec.checks import PACKAGES
 
 INSTALLED = {"bookworm": (*PACKAGES, "ufw"), "trixie": (*PACKAGES, "firewalld")}

@@ -1,7 +1,5 @@
 """A Debian test machine: a container that boots systemd, with a disk that persists across reboots."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -5,8 +5,6 @@ unless its comment gives an exit code. Only the placeholders TOKEN and FILE are 
 commands.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

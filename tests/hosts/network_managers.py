@@ -1,7 +1,5 @@
 """Typical single-NIC configurations of network managers, and a hosting provider's network to test them against."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Debian's Neutron on a machine of its own, without Keystone, Nova or a message bus."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What `test_package_contents.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.hosts.machine import Machine
 from tests.waiting import eventually_sync
 

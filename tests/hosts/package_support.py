@@ -1,7 +1,5 @@
 """What `test_package.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.hosts.machine import Machine
 
 DEBIAN_UNITS = (

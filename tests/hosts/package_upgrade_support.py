@@ -1,7 +1,5 @@
 """What `test_package_upgrade.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

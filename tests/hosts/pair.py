@@ -3,8 +3,6 @@
 `ocf:pacemaker:Stateful` stands in for the databases. It records in a file whether it is promoted.
 """
 
-from __future__ import annotations
-
 import json
 import sysconfig
 import time

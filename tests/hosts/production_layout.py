@@ -1,7 +1,5 @@
 """Machines in the layout of the page "Production layout"."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Two machines on which OVN's own resource agent manages NB and SB, configured as in OVN's documentation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.hosts.machine import Machine

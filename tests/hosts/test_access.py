@@ -1,7 +1,5 @@
 """Access control on real machines. The cluster starts from a static cluster file, without TLS."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

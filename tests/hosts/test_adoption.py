@@ -1,7 +1,5 @@
 """An OVN that was built by hand from Debian's packages is adopted and returned as the manual says, under traffic."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The OVN of a running Incus or Neutron is adopted, drained, lost and restored as the manual says, under traffic."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

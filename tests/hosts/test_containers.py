@@ -1,7 +1,5 @@
 """Incus and LXC containers, configured as in docs/how-to/workloads.md, get their port, address and security group."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

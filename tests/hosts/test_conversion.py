@@ -1,7 +1,5 @@
 """Three hosts convert their databases to active-backup and back, without losing rows or packets."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Recovery from lost disks and hosts restores all declared objects. `test_manual.py` runs the documented commands."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 `scripts/test-debian13` runs any other test there.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Measures the write downtime when the active host of two loses power, compared with OVN's own resource agent."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ HAProxy uses the configuration from the manual, and finds the active host becaus
 fencing, a host never takes over while the other one may be running.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

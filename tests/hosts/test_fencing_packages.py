@@ -1,7 +1,5 @@
 """`ovenbird host fencing` installs the package that contains a fence agent, and only if the agent is missing."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """libvirt virtual machines on the hosts of a cluster, configured as in docs/how-to/workloads.md."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

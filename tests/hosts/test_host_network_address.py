@@ -1,7 +1,5 @@
 """A rented server: one NIC, a /32 address, and a gateway that is `onlink`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

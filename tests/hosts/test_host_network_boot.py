@@ -1,7 +1,5 @@
 """Open vSwitch starts before the network and before guests, without the agent, the cluster or an address."""
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

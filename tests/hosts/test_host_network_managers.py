@@ -1,7 +1,5 @@
 """A host with one NIC stays reachable and resolves names under each network manager, from `init` to uninstallation."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing

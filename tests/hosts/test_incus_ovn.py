@@ -1,7 +1,5 @@
 """Debian's Incus runs OVN networks on Ovenbird, set up as the manual says."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """IPsec on Debian 12 and 13, as far as a kernel without ESP and Open vSwitch allows."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

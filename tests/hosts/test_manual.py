@@ -3,8 +3,6 @@
 The tests provide each procedure's prerequisites and inject its failure.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Debian's Neutron runs on Ovenbird, set up as the manual says."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

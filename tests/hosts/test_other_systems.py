@@ -4,8 +4,6 @@ Only Debian's packages are available, so the machine is a disguised Debian: it h
 and Red Hat's unit names.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """With Ovenbird's Pacemaker configuration, at most one of two hosts is active, and the virtual IP follows it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The printed `pcs` and `crm` commands create the same resources that Ovenbird itself would."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

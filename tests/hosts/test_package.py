@@ -1,7 +1,5 @@
 """The Debian package on three machines: installed, rebooted, upgraded, removed."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

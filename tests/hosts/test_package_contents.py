@@ -1,7 +1,5 @@
 """The Debian package's documentation, shell completion and log rotation, and its recovery from dpkg errors."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Upgrades a cluster from an earlier Ovenbird to this checkout's package, host by host, under traffic."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the commands of the page "Production layout" as written, and measures the four losses in its table."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

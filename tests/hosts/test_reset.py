@@ -1,7 +1,5 @@
 """Machines that were cloned, reverted or removed while they were off."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """An existing OVN installation loses no data, and Ovenbird takes the host over only on request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The cluster of the installation tutorial, on three Debian 13 machines, stays quiet for ten minutes."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Active-backup databases under Pacemaker: two central hosts, and a third host that is also the witness."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

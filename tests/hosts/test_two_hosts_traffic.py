@@ -3,8 +3,6 @@
 The tests print their outages (`-rP`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

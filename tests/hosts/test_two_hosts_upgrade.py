@@ -1,7 +1,5 @@
 """An active-backup cluster of the last release is upgraded host by host under writes, and a host is then purged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 The first host loses power during its upgrade.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import time

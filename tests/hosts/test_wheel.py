@@ -1,7 +1,5 @@
 """With a wheel, `ovenbird init` sets up what the Debian package would, and `ovenbird host uninstall` undoes it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

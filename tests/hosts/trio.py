@@ -1,7 +1,5 @@
 """Three machines that run Ovenbird's Debian package as one cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

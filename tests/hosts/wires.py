@@ -1,7 +1,5 @@
 """The network between the machines: two connected bridges, on which the upstream host responds."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

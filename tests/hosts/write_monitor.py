@@ -4,8 +4,6 @@ Writes are sent from inside each host's network namespace, by a client that keep
 remote client would notice a server that still accepts writes from its own host.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """A headless Chromium for tests, driven through chromedriver and the W3C WebDriver protocol."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

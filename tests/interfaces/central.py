@@ -4,8 +4,6 @@ Each "host" has its own loopback address, so the standard ports can be used with
 child processes. The APIs run in a thread with its own event loop, so that tests can run the CLI.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Runs the CLI as users do: as a subprocess, with a deadline."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """One central host shared by all tests that only need a working API. Each test starts with no objects."""
 
-from __future__ import annotations
-
 import pytest
 from tests.interfaces.central import Central, central
 

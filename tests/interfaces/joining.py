@@ -1,7 +1,5 @@
 """A cluster with declared hosts on loopback, and hosts that join it: the real API and database, without agents."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

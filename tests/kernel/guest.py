@@ -13,8 +13,6 @@ When the CPU is idle, the clock jumps to the next timer (sleep=off). That would 
 the disk, so files are read into the page cache before the command starts.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shlex

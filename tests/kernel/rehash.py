@@ -7,8 +7,6 @@ rows on one chassis, which has both gateway ports. The exit status is 0 if the r
 connections, and the one that ECMP spreads does not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -3,8 +3,6 @@
 eth1 of h1 is in bond0. In the VLAN case, bond0.7 is the uplink, and the upstream host has 172.16.0.254 on VLAN 7.
 """
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
 from tests.lab.hosts.join_support import enter, ovenbird

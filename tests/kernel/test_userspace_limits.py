@@ -1,7 +1,5 @@
 """The kernel datapath has none of the limits that the manual lists for the userspace datapath."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

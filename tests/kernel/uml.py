@@ -7,8 +7,6 @@ checkout's `reports`, and has no network outside itself. System calls and page f
 should be small, and tests should use the API instead of starting the CLI.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import resource

@@ -6,8 +6,6 @@ Debian's own user-mode-linux packages lack conntrack zones. The source comes fro
 seccomp mode needs Linux 6.16. The build takes half an hour of CPU time, at the lowest priority.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Blocks a TCP port of a lab node, as a firewall would."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Helpers for the tests of labs themselves. The shared labs are in tests/lab/labs.py."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

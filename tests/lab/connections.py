@@ -1,7 +1,5 @@
 """Real connections between network namespaces, on which only one end sends data unless it is asked to."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import select

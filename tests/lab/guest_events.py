@@ -1,7 +1,5 @@
 """What happens to real workloads: a live migration, and a path with a small MTU."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

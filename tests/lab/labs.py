@@ -4,8 +4,6 @@ Modules that name the same `Topology` share one lab, which is reset between them
 at a time, because even an idle lab takes a part of a core.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

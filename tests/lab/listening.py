@@ -1,7 +1,5 @@
 """Test servers on a node or workload, and a check of whether a client can reach them."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

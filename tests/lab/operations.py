@@ -1,7 +1,5 @@
 """Starts, interrupts and follows operations in a lab."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

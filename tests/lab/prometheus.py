@@ -1,7 +1,5 @@
 """Debian's Prometheus on a lab host, set up as in docs/how-to/monitoring.md but with shorter intervals."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Checks that a lab without faults stays HEALTHY under CPU load."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

@@ -1,7 +1,5 @@
 """Turns the verdict of one drill run into the outcome of a test. Nothing is retried, and no limit is excused."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

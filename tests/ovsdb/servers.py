@@ -8,8 +8,6 @@
 The servers are children of the test process. On exit they are killed and their directories are removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

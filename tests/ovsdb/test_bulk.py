@@ -1,7 +1,5 @@
 """Large transactions use their own connection, and everything else uses the one with the monitors."""
 
-from __future__ import annotations
-
 from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
 

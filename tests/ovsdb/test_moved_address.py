@@ -1,7 +1,5 @@
 """An address moves to another host. Connected clients get no notice, but still follow it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """python-ovs as a test oracle: both clients follow one server through random transactions and must agree."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

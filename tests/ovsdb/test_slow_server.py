@@ -1,7 +1,5 @@
 """A client does not repeat finished work on a server that is slow, or is not the leader yet."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

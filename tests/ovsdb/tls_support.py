@@ -1,7 +1,5 @@
 """What `test_tls.py` shares with other tests."""
 
-from __future__ import annotations
-
 import trustme
 
 from ovenbird.ovsdb import Tls

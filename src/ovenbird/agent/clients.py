@@ -1,7 +1,5 @@
 """Creates an agent's database clients."""
 
-from __future__ import annotations
-
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.reports.heartbeat import LARGE_CLUSTER
 from ovenbird.ovsdb import Backoff, Client

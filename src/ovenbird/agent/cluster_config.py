@@ -8,8 +8,6 @@ A host that only computes does not monitor the other such hosts (ADR 0044). Its 
 concerned it. With IPsec, every host concerns it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -3,8 +3,6 @@
 A host that guessed its identity could take another host's place in a database cluster, so any mismatch is an error.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

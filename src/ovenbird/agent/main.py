@@ -4,8 +4,6 @@ Tasks start in the order in which the network needs them. Modules that are slow 
 are loaded only after the daemons are starting. Stopping the agent never stops a daemon.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import logging

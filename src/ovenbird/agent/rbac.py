@@ -3,8 +3,6 @@
 A host stores the current stage locally, because it must know the databases' ports before it can query them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator, Mapping

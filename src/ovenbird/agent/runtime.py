@@ -1,7 +1,5 @@
 """The agent as a process: its log format, its event loop, its signals, and systemd's watchdog."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

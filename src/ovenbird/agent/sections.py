@@ -1,7 +1,5 @@
 """A group of an agent's tasks that fills in one section of the host report."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The API's endpoints: parse the request, call the service, render the response. Nothing is decided here."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import replace

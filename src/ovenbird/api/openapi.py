@@ -1,7 +1,5 @@
 """Generates the OpenAPI 3.1 document from the endpoint definitions."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

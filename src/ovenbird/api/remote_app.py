@@ -3,8 +3,6 @@
 This module takes 0.3 s to import: load it in a thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Anyone who can open the socket can change the network, so it is owned by root wi
 not uvicorn. Starlette and uvicorn take 0.3 s to import and are loaded in a thread, so they do not block the agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The clients that a central host admits. A local copy keeps them connected while the Ovenbird database is down."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import suppress

@@ -6,8 +6,6 @@ The conversion can be interrupted at any point: a file is replaced only when the
 kept next to it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection

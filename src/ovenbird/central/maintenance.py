@@ -4,8 +4,6 @@ The caller must first check quorum with `ovenbird.plan.raft.quorum`. The agent's
 this module must never start one itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Retires the databases and ovn-northd on a host that is no longer central."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the agent needs of a central host's database tier, in either mode."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

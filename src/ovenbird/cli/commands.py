@@ -3,8 +3,6 @@
 This module holds only data, so that `ovenbird --help` can list the commands without importing them.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

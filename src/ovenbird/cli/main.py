@@ -4,8 +4,6 @@ Subcommands are imported only when they are called, so that `ovenbird --help` an
 must never import a subcommand, pydantic, starlette or yaml at the top level.
 """
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

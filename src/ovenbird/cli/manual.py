@@ -1,7 +1,5 @@
 """`ovenbird docs` and `ovenbird example`: print the manual and the example files of this installation."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 Never edit that page by hand: a test compares it with this module's output.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

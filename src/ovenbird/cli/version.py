@@ -1,7 +1,5 @@
 """`ovenbird version`."""
 
-from __future__ import annotations
-
 import click
 
 from ovenbird import __version__

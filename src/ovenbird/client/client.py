@@ -5,8 +5,6 @@ for reads, if the server does not respond in time. A change that was sent but go
 caller gets an error saying that the outcome is unknown. This module must never print.
 """
 
-from __future__ import annotations
-
 import errno
 import http.client
 import json

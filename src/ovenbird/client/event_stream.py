@@ -1,7 +1,5 @@
 """Reads the event stream, and resumes it on the next central host when a connection ends."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import time

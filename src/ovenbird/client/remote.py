@@ -3,8 +3,6 @@
 The token is sent only to a server whose certificate that CA issued for the requested address.
 """
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ which keeps out other users of this machine. Checks of the Host, Origin and Sec-
 including those that use DNS rebinding.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import secrets

@@ -4,8 +4,6 @@ The same record feeds the log, `status` and the metrics. Event names are constan
 event must never contain a secret, nor be the only place where a failure is visible.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import Counter, deque

@@ -4,8 +4,6 @@ Each central host runs one inside its agent. All tasks run from the start, so th
 only the active controller writes to NB. A task that fails emits an event and restarts; it must never stop the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

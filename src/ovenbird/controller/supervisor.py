@@ -1,7 +1,5 @@
 """Supervises a controller task: every failure emits an event, and the task restarts after a fixed delay."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from ovenbird.controller.events import TASK_FAILED, Events

@@ -3,8 +3,6 @@
 Connecting and disconnecting change no content, so waiters also poll.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 The cluster file stays in effect until the declared configuration is cached, so an interruption changes nothing.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ovenbird.model.cluster import KEY_FILES, Cluster, Host

@@ -1,7 +1,5 @@
 """Reads this machine's firewall rules and network configuration for `ovenbird.plan.firewall`. Changes nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Preflight check that the host's addresses can move from their interfaces to the OVS bridges."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

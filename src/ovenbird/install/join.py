@@ -4,8 +4,6 @@ The cluster configuration, which activates the agent, is written last. An interr
 running, and the command can be run again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Checks that the programs Ovenbird runs are installed and recent enough, without using a package manager."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Compares the options of a repeated `init` or `join` with the settings that the host has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

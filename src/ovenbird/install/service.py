@@ -1,7 +1,5 @@
 """Starts this host's agent as a systemd service, and waits until it reports to the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from contextlib import suppress

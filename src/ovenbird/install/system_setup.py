@@ -4,8 +4,6 @@ The Debian package does all of this itself, so this module does nothing where it
 same files under another prefix, and runs the same maintainer scripts in dpkg's order.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import pwd

@@ -4,8 +4,6 @@ All checks run before anything is changed, and all problems are reported togethe
 host.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import json

@@ -5,8 +5,6 @@ fields (`addresses6.py`); this module recognizes IPv6 text only to reject it wit
 raise ValueError with a message for the user. This module does not know the declarable kinds.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

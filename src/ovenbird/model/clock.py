@@ -1,7 +1,5 @@
 """Rules for times that another host, or this one earlier, may have taken from a wrong clock. Pure."""
 
-from __future__ import annotations
-
 MAX_SKEW_S = 300
 """A time that is further in the future is from a wrong clock."""
 _MAX_REQUEST_S = 3600

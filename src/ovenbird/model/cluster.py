@@ -4,8 +4,6 @@ Every host has the same configuration, as /etc/ovenbird/cluster.yaml or as decla
 form and the ports and remotes derived from it. It never reads a file; `cluster_file.py` parses the text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum

@@ -13,8 +13,6 @@ An error says what happened, to which object, with what evidence, and what to do
 Ovenbird modules, because every layer uses it.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass

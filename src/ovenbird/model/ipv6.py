@@ -9,8 +9,6 @@ address. The parse functions raise ValueError with a message for the user. This 
 kinds.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from ipaddress import AddressValueError, IPv4Address, IPv6Address, IPv6Network, NetmaskValueError
 

@@ -1,7 +1,5 @@
 """The paths of a host's files and sockets (docs/reference/files.md). This module does no I/O."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -5,8 +5,6 @@ other fields are kept. Invalid items are dropped from lists and maps. An object 
 invalid as a whole. This module does not know what the values mean.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
 from enum import Enum

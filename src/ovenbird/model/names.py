@@ -1,7 +1,5 @@
 """Validation of the names of objects, hosts, clusters and physical networks, and of DNS domains."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

@@ -4,8 +4,6 @@ A bad export can have the same mistake on each of 100,000 lines. A problem that 
 dropped.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 Text that looks like a secret is found by pattern. A known secret is redacted wherever it occurs.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping

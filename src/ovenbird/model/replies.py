@@ -4,8 +4,6 @@ They are TypedDicts: mypy checks the dict literals against them, and nothing is 
 may also be an enum, or a dataclass whose fields are the JSON keys. The other responses are beside their handlers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 

@@ -4,8 +4,6 @@ A host report may come from an agent of another version or from a faulty one. Un
 were absent, and the rest is kept. This module does not know what the values mean.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

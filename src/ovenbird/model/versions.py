@@ -1,7 +1,5 @@
 """Compares package and schema versions."""
 
-from __future__ import annotations
-
 
 def as_numbers(version: str) -> tuple[int, ...]:
     """Return a version as a comparable tuple, or () if it is not numeric."""

@@ -1,7 +1,5 @@
 """What CA rotation, the migration to TLS and database conversion have in common."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 
 from ovenbird.model.errors import Refused, UserError

@@ -1,7 +1,5 @@
 """What only a cluster with declared hosts has: a configuration in its database, and a CA."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ovenbird.controller.service import ControllerService

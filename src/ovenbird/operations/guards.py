@@ -1,7 +1,5 @@
 """Stops `apply`, a restore and a rollback from interfering with an operation in progress."""
 
-from __future__ import annotations
-
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.proposals import Guard
 from ovenbird.model.records.operations import Activity

@@ -1,7 +1,5 @@
 """The procedure for each kind of operation."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ovenbird.controller.service import ControllerService

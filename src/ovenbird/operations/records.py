@@ -1,7 +1,5 @@
 """Starts, reads and updates the records of operations. Every write is a compare-and-swap."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterable, Mapping

@@ -3,8 +3,6 @@
 Each central host has one runner. It keeps no state of its own, so a restarted agent continues where it stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Guards that stop commands from disconnecting running workloads."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

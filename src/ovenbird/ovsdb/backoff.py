@@ -3,8 +3,6 @@
 It must never sleep, read a clock or keep state. The caller supplies the randomness.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

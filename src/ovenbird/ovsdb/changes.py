@@ -5,8 +5,6 @@ subscriber reads, so a slow one gets several change sets merged, and a row that 
 replica calls this module without awaiting in between, so every change set contains only complete transactions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple, Self

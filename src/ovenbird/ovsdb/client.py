@@ -5,8 +5,6 @@ used until it fails them. A request in flight when the connection ends fails wit
 because only the caller knows whether that is safe.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

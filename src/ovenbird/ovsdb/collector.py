@@ -7,8 +7,6 @@ from collection (`gc.freeze`). Reference counting still frees them. The cost is 
 garbage at that moment is never reclaimed. The collector must never stay disabled after the load has ended.
 """
 
-from __future__ import annotations
-
 import gc
 
 FREEZE_ROWS = 5000

@@ -5,8 +5,6 @@ its reply. A handler may await. Input is decoded in slices with the event loop r
 sent, so neither side considers the other dead. A failed connection is closed, and the client opens a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -4,8 +4,6 @@ Decoding happens first, in slices with the event loop running in between. Applyi
 connection's reader calls this module, one message at a time, so the tables do not change while a delta is staged.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, cast

@@ -15,8 +15,6 @@
 A TransactionError is a definite outcome. ConnectionLost and DeadlineExceeded are not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any

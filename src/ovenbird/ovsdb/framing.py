@@ -8,8 +8,6 @@ to its input, and rows can be converted while the rest of the dump is still arri
 This module must never do I/O or interpret the messages.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import re

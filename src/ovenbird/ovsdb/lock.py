@@ -4,8 +4,6 @@ Locks are local to one ovsdb-server process and are lost with the connection, so
 hold one. Anything that a lock guards must also be fenced with data (`Transaction.wait_exists`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import TYPE_CHECKING, Any, Protocol

@@ -4,8 +4,6 @@ Every connection reads its TLS files. So rotated certificates take effect with t
 one process can have different identities. This module knows nothing about the protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -4,8 +4,6 @@ The replica applies each server transaction atomically, so a reader that does no
 disconnected, it keeps the last known content and `synced` is false. It never writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref

@@ -4,8 +4,6 @@ A row stores only the columns that differ from their defaults. The table's layou
 rest. This module is pure and must never use the network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from sys import intern
 from typing import Any

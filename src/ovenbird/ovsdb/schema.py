@@ -3,8 +3,6 @@
 This module is pure. It must never guess: only what the server declares exists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

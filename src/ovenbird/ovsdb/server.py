@@ -3,8 +3,6 @@
 This module is pure except for `probe_server`, which does a single read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -5,8 +5,6 @@ longer meets the requirements (leader, connected, same schema), or when the data
 stay open a little longer, so that outstanding requests still get their replies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

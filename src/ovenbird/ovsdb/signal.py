@@ -3,8 +3,6 @@
 A waiter must check its condition and then wait, without awaiting anything in between.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -10,8 +10,6 @@ An address can also move to another host without notice to existing connections.
 backoff, and would detect the move up to twice as late as necessary.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

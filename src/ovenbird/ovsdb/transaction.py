@@ -5,8 +5,6 @@ specifies its row's UUID (OVS 2.13 or later). The caller can therefore resend a 
 without creating a second row: the repeat fails with DuplicateUuid. This module sends nothing.
 """
 
-from __future__ import annotations
-
 import json
 import uuid as uuids
 from collections.abc import Callable, Iterator, Mapping, Sequence

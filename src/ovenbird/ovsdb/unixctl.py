@@ -1,7 +1,5 @@
 """Runs `ovs-appctl` commands directly over a daemon's control socket (JSON-RPC 1.0; ovs-appctl(8))."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

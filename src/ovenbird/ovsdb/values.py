@@ -5,8 +5,6 @@ scalar -> int, float, bool, str (UUIDs too); optional -> value or None; set -> f
 This module is pure. For speed, decoding trusts the server. Encoding validates everything and raises SchemaError.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping

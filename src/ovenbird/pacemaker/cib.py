@@ -3,8 +3,6 @@
 Only the difference is sent, as one atomic patch, so concurrent changes by others are preserved.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Callable

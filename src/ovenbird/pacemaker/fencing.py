@@ -1,7 +1,5 @@
 """Configures fencing (STONITH), with which this host can power off another central host through its BMC."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import platform

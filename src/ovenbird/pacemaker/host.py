@@ -4,8 +4,6 @@
 leaves. It is idempotent and can be interrupted at any point.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

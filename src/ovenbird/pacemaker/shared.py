@@ -4,8 +4,6 @@ An existing host sends them to a joining host (`read_shared`, `to_json`) over th
 host parses them (`from_json`) and passes them to `ovenbird.pacemaker.host.configure_host`.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields

@@ -1,7 +1,5 @@
 """Queries the status of this host's Pacemaker."""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import replace

@@ -7,8 +7,6 @@
 Corosync's own tools create the certificates and store them in NSS databases.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -4,8 +4,6 @@ Each host generates its own private key and sends only a signing request. The CA
 This module works on PEM strings and must never access files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import re

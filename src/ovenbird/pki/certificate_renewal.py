@@ -5,8 +5,6 @@ key and signs its own certificate, so a cluster recovers even after being offlin
 lifetime. A new certificate is validated before anything is replaced.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Mapping

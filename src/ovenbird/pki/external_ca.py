@@ -6,8 +6,6 @@ CA's certificate, with the same name and key. Clients that trust the site's root
 original certificate.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta

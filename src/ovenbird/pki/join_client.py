@@ -4,8 +4,6 @@ The first request is sent without verifying the server. The CA certificate in th
 the fingerprint in the token. All later requests verify the server against that CA.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

@@ -5,8 +5,6 @@ last check. A daemon that checks between two renames would keep the old pair for
 through the symlink `current`, which is replaced with a single rename.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

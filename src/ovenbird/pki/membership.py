@@ -4,8 +4,6 @@ The request has no client certificate, because a cluster that has rotated its CA
 module only establishes who answered; `ovenbird.plan.chassis.membership` decides what to believe.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

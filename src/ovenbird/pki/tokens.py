@@ -1,7 +1,5 @@
 """Join tokens and login tokens, and the CA certificates that they vouch for."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

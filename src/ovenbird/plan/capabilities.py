@@ -5,8 +5,6 @@ derived from the NB schema version. The schema is converted only after every hos
 support what it implies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum

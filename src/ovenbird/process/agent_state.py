@@ -1,7 +1,5 @@
 """State that all tasks of an agent share: the pause of repairs, and the daemons that it withholds."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -4,8 +4,6 @@ A few kilobytes can unpack to more than fits on a disk, and `tarfile` reads exte
 they declare. Every declared size is therefore checked before the data is read.
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import lzma

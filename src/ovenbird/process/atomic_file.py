@@ -1,7 +1,5 @@
 """Writes state files so that readers never see partial content, and so that a finished write survives a power cut."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

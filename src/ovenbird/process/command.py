@@ -1,7 +1,5 @@
 """Runs one command with a timeout. The only place that waits for a child process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator, Mapping

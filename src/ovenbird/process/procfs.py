@@ -1,7 +1,5 @@
 """Reads what processes are doing from /proc (proc(5)). A process that has exited has no threads."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Timeouts for work that grows with the data: they count only the time in which no process is working on it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

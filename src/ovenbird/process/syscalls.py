@@ -1,7 +1,5 @@
 """System calls that Python lacks if it was built for an old C library, as the builds of conda-forge are."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 

@@ -1,7 +1,5 @@
 """Restarts the tasks of the agent and the controller, and tracks those that keep failing or are stuck."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Supervises the agent's tasks: one that fails is logged, reported and restarted; the others are not affected."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager

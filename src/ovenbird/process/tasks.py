@@ -1,7 +1,5 @@
 """Runs work apart from its caller, side by side, or in batches."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable

@@ -11,8 +11,6 @@ timeout:
 An attempt is never interrupted. To cancel one that hangs, use `asyncio.timeout`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Imports a module that uses the web framework, without blocking the event loop for long."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from types import ModuleType

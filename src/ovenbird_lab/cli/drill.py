@@ -1,7 +1,5 @@
 """The `ovenbird drill` command group and its `run` and `heal` commands."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ovenbird drill connections`."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Sequence

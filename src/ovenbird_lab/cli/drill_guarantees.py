@@ -1,7 +1,5 @@
 """`ovenbird drill guarantees`."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """`ovenbird drill list|describe`: show the drill catalogue. Neither command needs a lab or a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`ovenbird drill run --live` and `drill heal --live`: safe drills on this host's cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

@@ -4,8 +4,6 @@ The remaining time is estimated from the catalogue and corrected by the duration
 not write to stdout, which is reserved for data.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import threading

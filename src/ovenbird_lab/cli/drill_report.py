@@ -1,7 +1,5 @@
 """`ovenbird drill report|compare|rejudge|figures`: commands that read finished runs and need no lab."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ovenbird drill soak`."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import signal

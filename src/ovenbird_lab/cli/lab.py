@@ -1,7 +1,5 @@
 """`ovenbird lab`: create a complete cluster on this machine, inspect its nodes, and remove it."""
 
-from __future__ import annotations
-
 import copy
 import os
 import subprocess

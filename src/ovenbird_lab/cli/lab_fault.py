@@ -3,8 +3,6 @@
 Each command injects one fault and verifies that it took effect before it returns.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import click

@@ -1,7 +1,5 @@
 """Selects the lab of a `lab` command: --name, then --lab or OVENBIRD_LAB, then the only existing lab, then "demo"."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 

@@ -1,7 +1,5 @@
 """A lab is a complete cluster on one machine. Each host is a set of namespaces that runs the production agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ovenbird_lab.lab.state import StateFile, names

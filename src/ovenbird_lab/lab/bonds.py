@@ -1,7 +1,5 @@
 """Creates a node's bonded uplink at boot, as an operator's network configuration would."""
 
-from __future__ import annotations
-
 import shlex
 
 from ovenbird.host.switch.daemons import VSWITCH_SCHEMA, ovs_database

@@ -5,8 +5,6 @@ the state file. If the caller dies before that, the pipe closes and the init exi
 that could outlive its parent without being recorded in the state file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

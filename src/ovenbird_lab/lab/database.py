@@ -1,7 +1,5 @@
 """Reads the Ovenbird database of a lab, for what the API does not show."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

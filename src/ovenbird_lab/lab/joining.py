@@ -3,8 +3,6 @@
 Nodes have no systemd, so the lab starts the agents. Every step can be repeated after an interruption.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

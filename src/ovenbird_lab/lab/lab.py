@@ -4,8 +4,6 @@ Creating and repairing a lab are the same operation: `up` inspects the current s
 This module must only affect resources that are listed in the lab's state file (`ovenbird_lab.lab.state`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

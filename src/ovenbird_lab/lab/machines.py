@@ -1,7 +1,5 @@
 """Further machines of the physical network. Each is a network namespace of the upstream host, and ends with it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ovenbird_lab.lab import wiring

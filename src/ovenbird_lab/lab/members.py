@@ -1,7 +1,5 @@
 """Changes the hosts of a lab as an operator would, and lists the online members of its databases."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 This module must not change a node's lifecycle (see `ovenbird_lab.lab.lab`) or signal processes by name.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

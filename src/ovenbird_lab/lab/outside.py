@@ -5,8 +5,6 @@ and one access port per VLAN; the userspace datapath avoids the need for the 802
 node that runs an agent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ovenbird_lab.lab import wiring

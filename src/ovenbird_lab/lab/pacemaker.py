@@ -3,8 +3,6 @@
 As in such an installation, the agents add the resources. A shell loop replaces systemd in restarting both daemons.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import sys

@@ -5,8 +5,6 @@ deletes it. The rules apply to frames that a switch forwards, so they are indepe
 drops, which is how a fault is verified. This module must only load rules in a fabric's network namespace.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -5,8 +5,6 @@ A pid can be reused before it is acted on. A process is therefore identified by 
 (pidfd_open(2)). This module must not look up a process by name or command line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import functools

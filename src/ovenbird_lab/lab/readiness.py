@@ -4,8 +4,6 @@ The lab has no health checks of its own; it queries the API as an operator would
 ready.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

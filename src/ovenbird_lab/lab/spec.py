@@ -1,7 +1,5 @@
 """Parses a lab specification from the options of `lab up` or a YAML file, reporting all problems at once. Pure."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping

@@ -6,8 +6,6 @@ this file, and exits if its parent dies before that. A crash therefore cannot le
 only be identified by pid and start time within the same boot.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

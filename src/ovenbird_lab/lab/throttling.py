@@ -1,7 +1,5 @@
 """CPU quotas and frozen volumes of lab nodes. Both outlive a node's processes, so a power-off must end them."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The topology is fixed for the lifetime of a lab and is parsed by `spec`. This mo
 system.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ route` shows the learned routes. It must advertise only the default route, becau
 their own routes.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Sequence

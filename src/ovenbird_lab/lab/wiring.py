@@ -6,8 +6,6 @@ switch. A gateway's routed link is a two-port switch, with `r-NODE` for the gate
 This module must not touch links in the host's network namespace.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What `test_admission.py` shares with other tests."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.errors import Problem, UserError

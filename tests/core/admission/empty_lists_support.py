@@ -1,7 +1,5 @@
 """What `test_empty_lists.py` shares with other tests."""
 
-from __future__ import annotations
-
 SSH = "{protocol: tcp, ports: [22], from: [10.9.9.9/32]}"
 PING, WEB = "{protocol: icmp}", "{protocol: tcp, ports: [80]}"
 

@@ -1,7 +1,5 @@
 """Allocation of external addresses that other machines may use."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.addresses import format_address, parse_address

@@ -1,7 +1,5 @@
 """Admission: each rule and the line that it reports, address allocation, and deletion."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

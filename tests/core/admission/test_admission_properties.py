@@ -1,7 +1,5 @@
 """Properties of admission for any input: addresses are unique, order is irrelevant, and a rejection has no effect."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given

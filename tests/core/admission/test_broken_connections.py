@@ -1,7 +1,5 @@
 """`plan` and `apply` name the established connections that a change breaks, and only those."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.manifests.documents import parse_documents

@@ -1,7 +1,5 @@
 """The limits of internal DNS: each only for the OVN versions and the networks that it applies to."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied, ask
 

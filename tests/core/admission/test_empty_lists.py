@@ -1,7 +1,5 @@
 """Emptying a list never silently widens access, and a rule that YAML splits in two gets a warning."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

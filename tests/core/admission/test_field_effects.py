@@ -3,8 +3,6 @@
 The fields are enumerated from the models, so a new field fails here until it has values in `VALUES`.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import re

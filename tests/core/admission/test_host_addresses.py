@@ -1,7 +1,5 @@
 """Admission knows the hosts: their addresses, their VLANs and their bonds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Address changes of central hosts: one at a time, and never the only central host."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.controller.store.proposals import apply

@@ -1,7 +1,5 @@
 """Load balancers with an address in a Network: what is refused, what is allocated, and their rows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address
 

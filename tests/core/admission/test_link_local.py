@@ -1,7 +1,5 @@
 """Link-local networks: new ones are rejected and existing ones are kept."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.errors import UserError

@@ -1,7 +1,5 @@
 """The source addresses of load balancer health checks, which nothing else may use."""
 
-from __future__ import annotations
-
 from tests.core.admission.admission_support import applied, ask, refused, the
 from tests.core.samples import CONTEXT
 

@@ -1,7 +1,5 @@
 """Admission of load balancers: each rule and the line that it reports, shared addresses, and deletion."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied, ask, document, refused, the
 

@@ -1,7 +1,5 @@
 """An address that Ovenbird has allocated never blocks the edit of its network."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import applied, ask, refused
 

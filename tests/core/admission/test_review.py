@@ -1,7 +1,5 @@
 """A small request stays cheap in a large site, and a large request does not repeat its warnings."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied, ask
 from tests.core.admission.empty_lists_support import PING, group, network, port

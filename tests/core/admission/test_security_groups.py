@@ -1,7 +1,5 @@
 """References to security groups: unknown groups are rejected, and a group in use cannot be deleted."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied, ask, refused
 

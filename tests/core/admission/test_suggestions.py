@@ -1,7 +1,5 @@
 """Similar names are suggested where that helps, without slowing down a change."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterator
 

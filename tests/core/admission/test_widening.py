@@ -1,7 +1,5 @@
 """`plan` says when a change widens access, and says nothing when it does not."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """The settings of an adopted host follow from its switch, and whatever prevents the adoption is reported at once."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

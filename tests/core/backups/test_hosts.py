@@ -1,7 +1,5 @@
 """The settings that the central hosts of a new cluster take from the backup of the lost one."""
 
-from __future__ import annotations
-
 from ovenbird.model.objects.kinds import Cluster, Declared, Host, Spec
 from ovenbird.plan.backups.hosts import inherited_settings
 from ovenbird.plan.objects.inventory import Inventory

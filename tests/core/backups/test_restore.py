@@ -1,7 +1,5 @@
 """Every state that a history of objects and hosts can reach can be restored from its backup."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

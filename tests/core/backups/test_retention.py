@@ -1,7 +1,5 @@
 """The backup retention policy."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The SB rows that a restore inserts for the hosts that have survived."""
 
-from __future__ import annotations
-
 from ovenbird.plan.backups.sb_seed import RESTORED_KEY, seed_rows
 from ovenbird.plan.gateways.order.assignment import schedule
 from ovenbird.plan.gateways.requirements import RouterNeed

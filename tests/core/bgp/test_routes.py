@@ -1,7 +1,5 @@
 """The routes to a gateway's addresses, BIRD's configuration, and the parsing of its replies."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.samples import declared
 

@@ -1,7 +1,5 @@
 """A host is healthy only with every measurement that its roles require."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The conditions that prevent an interface's addresses from moving to a bridge."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

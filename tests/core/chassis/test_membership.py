@@ -1,7 +1,5 @@
 """What a cluster says about an installation, what the installation believes, and when its machine may be reset."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Which MAC bindings a gateway sends while SB is unreachable, at what rate, and which flow tables a host accepts."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 import pytest

@@ -1,7 +1,5 @@
 """Which of Ovenbird's links an operator's .network files match by accident."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.host.host_network.networkd import matched_by_accident

@@ -1,7 +1,5 @@
 """A repeating event is reported immediately, then at growing intervals, and every occurrence is counted."""
 
-from __future__ import annotations
-
 from ovenbird.plan.chassis.repeats import MAX_PAUSE_S, Repeats
 
 

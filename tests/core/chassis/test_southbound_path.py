@@ -1,7 +1,5 @@
 """The SB source of a gateway's ovn-controller: it never leaves working members or uses an impossible copy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

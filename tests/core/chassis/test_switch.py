@@ -1,7 +1,5 @@
 """A chassis host's desired Open vSwitch configuration, and the steps that reconcile it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.core.chassis.switch_support import COMPUTE, GATEWAY, VM1, applied, wanted, with_port

@@ -1,7 +1,5 @@
 """Tunnel probes: how many are sent, how soon a fault is reported, and which frames count as replies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 

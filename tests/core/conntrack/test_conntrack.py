@@ -1,7 +1,5 @@
 """Which conntrack entries the agent flushes, and which it traces through the ACLs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

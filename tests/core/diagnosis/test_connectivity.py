@@ -1,7 +1,5 @@
 """The selection of connectivity probes, and the request that is sent to hosts."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.samples import BLUE, FIP1, PUBLIC, R1, declared
 

@@ -1,7 +1,5 @@
 """Which tunnel explains a failed ping."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.plan.diagnosis.connectivity import crossings, find_failing_tunnel

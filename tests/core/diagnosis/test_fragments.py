@@ -1,7 +1,5 @@
 """`check` reports dropped fragments once, and only where the userspace datapath meets an affected object."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied
 

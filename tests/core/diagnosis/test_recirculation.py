@@ -1,7 +1,5 @@
 """`check` reports the recirculation limit only where gateway routers, NAT and the userspace datapath meet."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.samples import BLUE, FIP1, PUBLIC, R1, VM1, declared
 

@@ -1,7 +1,5 @@
 """Topology checks: each rule finds its case, and unknown state produces no finding."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """`check` names a fault of OVN or Open vSwitch only if both the version and the configuration can meet it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """What `test_invariants.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

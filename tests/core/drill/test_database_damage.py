@@ -1,7 +1,5 @@
 """How each kind of damage changes the bytes of a database log."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

@@ -1,7 +1,5 @@
 """A drill's description shows all limits and invariants that its runs are checked against."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

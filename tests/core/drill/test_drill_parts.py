@@ -1,7 +1,5 @@
 """Small components of a drill: write outcomes, error log lines, NB commits, and saving and loading a record."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A suite of drills: retries, run counting and the time budget."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from pathlib import Path

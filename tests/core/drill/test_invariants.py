@@ -1,7 +1,5 @@
 """Each invariant is violated by a bad record and final_with for a closely similar good one."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The command listings of `ovenbird lab` and `ovenbird drill`."""
 
-from __future__ import annotations
-
 import click
 import pytest
 from click.testing import CliRunner

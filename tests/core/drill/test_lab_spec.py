@@ -1,7 +1,5 @@
 """Parsing a lab topology from node counts and lab files, with all problems reported at once."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.cluster import GatewaySettings, Neighbor, Role

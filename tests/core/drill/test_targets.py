@@ -1,7 +1,5 @@
 """Resolving drill targets to nodes from the current cluster status."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

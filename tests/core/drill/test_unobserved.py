@@ -1,7 +1,5 @@
 """A period in which a database was not observed is reported as unknown, not as an outage or as healthy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.core.drill.judge_support import END_MS, EXPECT, FAULT_MS, run, stream

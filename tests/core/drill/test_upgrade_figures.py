@@ -1,7 +1,5 @@
 """Results from test machines on the benchmarks page."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The controller election: when a candidate competes, takes over and resigns."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

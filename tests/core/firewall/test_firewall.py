@@ -8,8 +8,6 @@ with:
     6081/udp from 10.98.0.2, and 6643/tcp rejected from all but 10.98.0.2
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, ip_address

@@ -1,7 +1,5 @@
 """Which replies to a gateway's probes are address conflicts, and how many probes are sent."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which addresses are announced, on what schedule, and in which frames."""
 
-from __future__ import annotations
-
 import struct
 from ipaddress import IPv6Address
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """When an isolated or recovering gateway blocks all traffic, or mutes the addresses that it does not serve."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A gateway finds replaced machines, and never gives up a MAC address that still answers."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.plan.diagnosis.upstream_faults import aging_findings

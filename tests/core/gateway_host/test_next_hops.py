@@ -1,7 +1,5 @@
 """Confirmation that the upstream router has learned an address: the ARP requests, and what the replies prove."""
 
-from __future__ import annotations
-
 import struct
 
 from ovenbird.host.wire.arp_probe import Target, reply

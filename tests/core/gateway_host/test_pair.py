@@ -1,7 +1,5 @@
 """When a gateway whose only BFD peer is the other gateway serves their routers alone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What `test_failback.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.plan.gateways.order.priorities import (
     FailbackState,
 )

@@ -1,7 +1,5 @@
 """What `test_foreign_lists.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.plan.gateways.foreign.lists import (
     GatewayList,
     Member,

@@ -1,7 +1,5 @@
 """What `test_health.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.facts import CheckResult, State
 from ovenbird.plan.gateways.health.avoidance import NOTHING, judge

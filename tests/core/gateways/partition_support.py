@@ -1,7 +1,5 @@
 """What `test_partition.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ovenbird.plan.gateways.health.partition import (

@@ -1,7 +1,5 @@
 """How an active-active router gets and keeps its kind of failover, and what is stored for it."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """BFD timers adapt to CPU pressure, and flaps are attributed to the right cause."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """ECMP routes with a dead next hop: withdrawal, recovery, and the resulting NB rows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

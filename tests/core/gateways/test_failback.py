@@ -1,7 +1,5 @@
 """Gateway order after failover, drain and failback. Unknown state moves nothing, and no group is ever emptied."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

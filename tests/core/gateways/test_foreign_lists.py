@@ -1,7 +1,5 @@
 """Edits of other systems' gateway lists give the wanted order, and can always be undone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import given

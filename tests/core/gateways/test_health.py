@@ -1,7 +1,5 @@
 """Gateway health evaluation: an example of every rule, and invariants for arbitrary reports."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given, settings

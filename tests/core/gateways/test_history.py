@@ -1,7 +1,5 @@
 """The gateway history keeps the cause of each move across lost connections and controller changes."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Gateway modes: placement, compiled NB rows, detection of dead gateways, and admission."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The outage of a gateway change, as estimated from the reports of the gateways involved."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Detection of gateway partitions: the required evidence, the delays, and recovery."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The effects of a partition: which gateways leave which groups, and the rows that keep BFD running."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The gateway scheduler: balance for new routers, stability for old ones, and why a router has no gateway."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

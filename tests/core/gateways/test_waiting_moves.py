@@ -1,7 +1,5 @@
 """Planned moves run in batches that keep a router's gateway ports together and skip obsolete moves."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

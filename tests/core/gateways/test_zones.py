@@ -1,7 +1,5 @@
 """Availability zones: eligibility, admission, and zones in the cluster configuration."""
 
-from __future__ import annotations
-
 from tests.core.admission.admission_support import BASE, document
 
 from ovenbird.model.cluster import Cluster, Host, Role

@@ -1,7 +1,5 @@
 """The readiness conditions of a joining host, and the parsing of its token."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

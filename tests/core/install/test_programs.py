@@ -1,7 +1,5 @@
 """A system is checked by its installed programs, regardless of its distribution and package manager."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

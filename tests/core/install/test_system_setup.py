@@ -1,7 +1,5 @@
 """An installation from a wheel sets up the same files as the Debian package, under its own prefix."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

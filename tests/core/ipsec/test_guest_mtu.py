@@ -1,7 +1,5 @@
 """Which guests may have an MTU that leaves no room for ESP."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Which sessions a host starts and ends, and which keys it deletes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

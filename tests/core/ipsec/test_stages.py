@@ -1,7 +1,5 @@
 """When a cluster may begin and advance, and what its status says about missing keys."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

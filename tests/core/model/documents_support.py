@@ -1,7 +1,5 @@
 """What `test_documents.py` shares with other tests."""
 
-from __future__ import annotations
-
 import jsonschema
 import pytest
 

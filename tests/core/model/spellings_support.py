@@ -1,7 +1,5 @@
 """What `test_spellings.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.model.manifests.documents import Document, parse_documents
 
 RULE = "SecurityGroup {in: [{%s}]}"

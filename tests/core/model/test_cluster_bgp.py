@@ -1,7 +1,5 @@
 """BGP in the cluster file: parsing, rendering, and errors with their line numbers."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.cluster import Bfd, Bgp, Neighbor

@@ -1,7 +1,5 @@
 """The cluster file: parsing, rendering, warnings and errors."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

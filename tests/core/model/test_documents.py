@@ -1,7 +1,5 @@
 """Manifests: parsing, and a helpful message with the line number for every mistake."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Invalid values in one host's report count as unknown. No reader fails, and other hosts' reports still count."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import replace

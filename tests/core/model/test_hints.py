@@ -1,7 +1,5 @@
 """A hint that is followed gives valid input with the intended meaning."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Files as editors and other tools save them either parse like a clean file or give an error that names the cause."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Redaction removes secrets and leaves the rest of the text intact."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

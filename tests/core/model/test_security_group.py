@@ -1,7 +1,5 @@
 """Security group rules in manifests: each mistake is reported once, with its line and a hint."""
 
-from __future__ import annotations
-
 import jsonschema
 import pytest
 import yaml

@@ -1,7 +1,5 @@
 """Input as people and templates write it is read as meant, and stored in one canonical form."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What was stored while a clock was wrong has no effect that outlasts the correction."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `test_compile.py` shares with other tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.core.samples import CONTEXT

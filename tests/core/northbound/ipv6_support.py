@@ -1,7 +1,5 @@
 """What `test_ipv6.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What `test_multi_external.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.objects.inventory import Inventory

@@ -1,7 +1,5 @@
 """Compilation: the rows of each kind, and the OVN pitfalls that they must avoid."""
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Diffing: plans are minimal, never modify foreign rows, and contain nothing that the server would reject."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

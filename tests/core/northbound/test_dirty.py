@@ -1,7 +1,5 @@
 """The dirty set contains every object whose rows differ after a change, and few others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Internal DNS in NB: one row for each port of a network with a domain, and the DHCP options."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

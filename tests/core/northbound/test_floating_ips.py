@@ -1,7 +1,5 @@
 """The NAT rows and reply routes of floating IPs."""
 
-from __future__ import annotations
-
 from tests.core.admission.admission_support import applied, the
 from tests.core.northbound.compile_support import only, rows_of
 from tests.core.northbound.multi_external_support import BEHIND, FLOATING, NETWORKS, PLACED, TWO, rows

@@ -1,7 +1,5 @@
 """Dual stack: admission, compilation, announcements and probes for IPv6."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from ipaddress import IPv6Address

@@ -1,7 +1,5 @@
 """IPv6 with gateway routers: external addresses, routes in both directions, and announcements."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

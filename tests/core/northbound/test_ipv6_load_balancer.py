@@ -1,7 +1,5 @@
 """Load balancers with an IPv6 address: targets, announcements, and invalid configurations."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

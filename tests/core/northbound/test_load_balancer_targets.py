@@ -1,7 +1,5 @@
 """Virtual IPs with security groups and health checks, and the ACLs for targets that call their own load balancer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

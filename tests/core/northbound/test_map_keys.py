@@ -1,7 +1,5 @@
 """Keys of NB maps: foreign keys are kept, owned keys are reconciled, and an operator can override a default."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests.core.nb_memory import NbMemory

@@ -1,7 +1,5 @@
 """Routers with several external networks: the addresses and rows of each gateway port, and invalid configurations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

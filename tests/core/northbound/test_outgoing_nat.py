@@ -1,7 +1,5 @@
 """Outgoing (SNAT) addresses for specific networks and ports of a router: NAT rows and invalid configurations."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied, refused
 from tests.core.samples import CONTEXT

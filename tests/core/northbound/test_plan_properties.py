@@ -4,8 +4,6 @@ The random objects have dangling references, unassigned addresses and conflictin
 must cope with any input.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Attached ports: port security, which interfaces may be attached, and how changes affect workloads."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address, ip_network
 

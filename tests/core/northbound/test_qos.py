@@ -1,7 +1,5 @@
 """QoS rows in NB: on the right switch, for the right port and addresses, in each gateway mode."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Static routes: the translation of their prefixes, what is refused or warned about, and routes of gateway routers."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

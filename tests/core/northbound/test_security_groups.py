@@ -1,7 +1,5 @@
 """Security groups in NB: a port group with ACLs. Ports add themselves, and foreign groups are left unchanged."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Virtual IPs: port security of the holders, dirty tracking, and invalid configurations."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.admission.admission_support import BASE, applied, ask, refused
 from tests.core.samples import CONTEXT

@@ -1,7 +1,5 @@
 """VLAN networks: invalid configurations, compiled rows, and eligible gateways and hosts."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.samples import declared
 

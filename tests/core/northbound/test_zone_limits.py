@@ -1,7 +1,5 @@
 """`max_connections` becomes `ct-zone-limit` once all hosts have a release that knows it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The inventory's indexes match its objects, regardless of the order of changes."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

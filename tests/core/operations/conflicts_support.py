@@ -1,7 +1,5 @@
 """What `test_conflicts.py` shares with other tests."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,5 +1,3 @@
 """What `test_removal.py` shares with other tests."""
 
-from __future__ import annotations
-
 BGP = {"asn": 64512, "physnets": ["routed"], "neighbors": [{"address": "10.1.0.1", "asn": 64600, "password": "s3cret"}]}

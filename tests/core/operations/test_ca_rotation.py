@@ -1,7 +1,5 @@
 """The phases of a CA rotation, and the warnings about operations that have stopped halfway."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from itertools import product

@@ -1,7 +1,5 @@
 """The conflict table agrees with the manual for every pair, and records survive any sequence of steps."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from itertools import combinations, product

@@ -1,7 +1,5 @@
 """Converting the service model: each step follows from the current state, so it can be interrupted at any point."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The order of the steps that migrate a cluster from plain TCP to TLS."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role

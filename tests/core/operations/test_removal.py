@@ -1,7 +1,5 @@
 """The decisions behind the removal and replacement of hosts, and the commands that they exclude."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import product
 

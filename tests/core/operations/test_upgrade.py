@@ -1,7 +1,5 @@
 """Rolling upgrade: the order of the hosts, the preflight checks, and the stages of one host."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

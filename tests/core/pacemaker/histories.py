@@ -4,8 +4,6 @@ Hosts decide with `decide_promotion`, changes are acknowledged by `safety`, and 
 itself. Only ovsdb-server, Pacemaker and the disks are simulated. A round stands for one check of every agent.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What `test_resources.py` shares with other tests."""
 
-from __future__ import annotations
-
 from xml.etree.ElementTree import fromstring
 
 EMPTY = "<cib><configuration><crm_config/><nodes/><resources/><constraints/></configuration></cib>"

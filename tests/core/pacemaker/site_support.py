@@ -1,7 +1,5 @@
 """What `test_site.py` shares with other tests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ovenbird.plan.pacemaker.site import Site

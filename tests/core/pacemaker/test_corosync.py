@@ -1,7 +1,5 @@
 """corosync.conf is identical on all hosts and has the right quorum settings."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """An externally managed Pacemaker is accepted only if it prevents split brain."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

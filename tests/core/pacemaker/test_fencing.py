@@ -1,7 +1,5 @@
 """Fencing is enabled once every central host has a fencing device, and never earlier."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from xml.etree.ElementTree import fromstring

@@ -1,7 +1,5 @@
 """No short history of faults loses an acknowledged change, and the search finds each fault whose fix is removed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Single decisions about active-backup replicas. `test_histories.py` combines them with faults."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing the output of crm_mon 2.1.5."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.plan.pacemaker.report import FailedFencing, Failure, read_missing_votes, read_report

@@ -1,7 +1,5 @@
 """Ovenbird's resources in a CIB that also contains other resources."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from xml.etree.ElementTree import fromstring
 

@@ -1,7 +1,5 @@
 """Sites that allow split brain, or that Corosync cannot run, are refused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Two hosts need a witness, and a witness must tell their cluster from others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

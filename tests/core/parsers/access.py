@@ -1,7 +1,5 @@
 """The parsers of tokens, and of requests and responses that arrive before the peer is authenticated."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -1,7 +1,5 @@
 """The parsers of backups, support bundles, manifests and what other hosts report."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import bz2

@@ -1,7 +1,5 @@
 """The parsers of frames, and of what the kernel, Open vSwitch and BIRD send."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """The parsers of what an OVSDB server sends."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.core.parsers.parser import DEEP, LONG_NUMBER, Parser, edited, lines

@@ -1,7 +1,5 @@
 """The description of one parser for the tests and for `scripts/fuzz`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

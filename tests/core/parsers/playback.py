@@ -1,7 +1,5 @@
 """Feeds bytes to a parser that reads from a Unix socket."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """Whatever its input, a parser returns a value or raises its own error, and does not hang."""
 
-from __future__ import annotations
-
 import json
 import signal
 from contextlib import contextmanager

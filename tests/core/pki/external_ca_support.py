@@ -1,7 +1,5 @@
 """What `test_external_ca.py` shares with other tests."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 

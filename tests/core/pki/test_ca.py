@@ -1,7 +1,5 @@
 """Host certificates: their subject, their issuer and their files."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Certificate renewal: an unusable certificate never replaces a working one."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

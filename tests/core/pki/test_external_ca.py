@@ -1,7 +1,5 @@
 """External CAs: the certificate that hosts trust, and the reasons for refusing a CA."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

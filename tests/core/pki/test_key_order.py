@@ -1,7 +1,5 @@
 """The order in which a running daemon sees the files of a host that joins."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ovenbird.pki.key_files import write_host

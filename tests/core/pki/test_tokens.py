@@ -1,7 +1,5 @@
 """Join and login tokens: encoding, and the errors for a truncated token or one of the wrong kind."""
 
-from __future__ import annotations
-
 import base64
 import json
 

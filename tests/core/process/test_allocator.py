@@ -1,7 +1,5 @@
 """jemalloc is optional: hosts without it start the same daemons."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ovenbird.process.daemons import resources as allocator

@@ -1,7 +1,5 @@
 """Commands finish on time, however much output they produce."""
 
-from __future__ import annotations
-
 import gc
 import time
 from pathlib import Path

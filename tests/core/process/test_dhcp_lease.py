@@ -1,7 +1,5 @@
 """Leases are read from the files that each DHCP client writes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """CPU steal time, as the kernel reports it."""
 
-from __future__ import annotations
-
 from ovenbird.process.system.cpu_time import parse_steal_ms, steal_delta_ms, stolen_ms
 from ovenbird_lab.drill.record.record import CPU_STEAL
 from ovenbird_lab.drill.watch.machine import steal_events

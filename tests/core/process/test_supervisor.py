@@ -1,7 +1,5 @@
 """The supervisor starts a daemon again."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A task is reported while it keeps failing or is stuck, and not after it recovers."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

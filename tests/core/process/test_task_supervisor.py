@@ -1,7 +1,5 @@
 """The agent's tasks are restarted after any kind of failure."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

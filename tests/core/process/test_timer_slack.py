@@ -1,7 +1,5 @@
 """The event loop of compute hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.agent.runtime import EARLY_S, TICK_S, CoalescingLoop

@@ -1,7 +1,5 @@
 """The order of attempts and sleeps around a deadline, and waiting for an event."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

@@ -1,7 +1,5 @@
 """Database bootstrap: no observation may lead to the creation of a second cluster."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

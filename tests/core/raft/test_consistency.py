@@ -1,7 +1,5 @@
 """When a host may replace its inconsistent member."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

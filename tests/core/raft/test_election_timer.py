@@ -1,7 +1,5 @@
 """The election timer adapts to the servers' load in few steps, and stays short for a small database."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The conclusions that may be drawn from the central hosts' reports about their members."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ovenbird.model.cluster import Database

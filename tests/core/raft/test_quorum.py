@@ -1,7 +1,5 @@
 """Quorum checks: which members are permanently lost, and that no permitted step loses the quorum."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Parsing of `cluster/status`, with the output of OVS 3.1.0 in each relevant state."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status

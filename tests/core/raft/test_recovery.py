@@ -1,7 +1,5 @@
 """Recovery is refused if there is quorum, if a newer copy exists, or if a missing host may return."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.model.cluster import Database

@@ -1,7 +1,5 @@
 """The decisions about a running member, on a virtual clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.plan.raft.running import (

@@ -1,7 +1,5 @@
 """What `test_conditions.py` shares with other tests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.core.status.health_support import bfd, healthy

@@ -1,7 +1,5 @@
 """What `test_health.py` shares with other tests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ovenbird.model.cluster import Host, Role

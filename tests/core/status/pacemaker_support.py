@@ -1,7 +1,5 @@
 """What `test_pacemaker.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.plan.pacemaker.report import PacemakerReport
 
 FINE = PacemakerReport(

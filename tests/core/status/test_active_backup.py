@@ -1,7 +1,5 @@
 """Replication lag of active-backup databases is always exported, and degrades the cluster only above a threshold."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Health rules for the gateways' reports about external addresses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ovenbird.model.cluster import Host, Role

@@ -1,7 +1,5 @@
 """Diagnoses: all reasons caused by one failed host become one diagnosis, and no reason is dropped."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

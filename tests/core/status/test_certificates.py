@@ -1,7 +1,5 @@
 """When certificates are renewed, and when the operator is warned."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What a client of NB needs after each change of the cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Clock skew is attributed to the host that differs from the others, even if that is the observer."""
 
-from __future__ import annotations
-
 from ovenbird.plan.status.rules.hosts import clock_warnings
 
 

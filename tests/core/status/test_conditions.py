@@ -1,7 +1,5 @@
 """Each object's condition follows from the health reasons, and is healthy only with evidence."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

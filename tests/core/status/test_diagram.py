@@ -1,7 +1,5 @@
 """The network diagram: nodes keep their position during failures, and failures are marked."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.core.samples import SAMPLE, declared

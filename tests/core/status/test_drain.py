@@ -1,7 +1,5 @@
 """What depends on a drained gateway, and how `gateway drain` words it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

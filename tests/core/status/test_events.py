@@ -1,7 +1,5 @@
 """Each state change is reported once with its cause, whichever controller is active. Brief flaps are not reported."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

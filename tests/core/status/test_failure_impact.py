@@ -1,7 +1,5 @@
 """The predicted impact of a host failure: what fails over, what stops, and what loses its redundancy."""
 
-from __future__ import annotations
-
 from ovenbird.plan.status.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
 from ovenbird.plan.status.views.failure_impact import Impact, consequences
 from ovenbird.plan.workloads.inventory import Kind, State, Workload, WorkloadInventory

@@ -1,7 +1,5 @@
 """Five changes within an hour are reported as flapping; four are not."""
 
-from __future__ import annotations
-
 from ovenbird.plan.status.rules.gateways import flapping_warnings
 
 NOW_S = 1_700_000_000.0

@@ -1,7 +1,5 @@
 """Health rules: one example triggers each rule and a near miss does not. Also properties of every snapshot."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Targets lost through a cluster fault change the health status; a guest's own failure is only a warning."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

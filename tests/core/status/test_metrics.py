@@ -1,7 +1,5 @@
 """The metrics of a snapshot: their values, and the omission of unknown ones."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

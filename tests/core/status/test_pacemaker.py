@@ -1,7 +1,5 @@
 """The status reports Pacemaker faults that would prevent a failover, before a host fails."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The progress of a change on each chassis: done, lagging or dead. Dead needs evidence."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

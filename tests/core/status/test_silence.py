@@ -1,7 +1,5 @@
 """An old heartbeat proves that its host is silent only if others arrived meanwhile."""
 
-from __future__ import annotations
-
 from ovenbird.plan.status.silence import Reception
 
 

@@ -1,7 +1,5 @@
 """Health rules for tunnels: which host is reported, and which faults are left to other rules."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

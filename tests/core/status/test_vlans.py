@@ -1,7 +1,5 @@
 """Which hosts `status` names for the beacons that they hear."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

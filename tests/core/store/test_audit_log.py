@@ -1,7 +1,5 @@
 """The audit log: one line per change, and retention of only the latest events."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The desired state is the Object rows overlaid with the batches, regardless of how updates are ordered and grouped."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Stored objects round-trip, and an unreadable row is reported instead of guessed at."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.controller.store.records import UnreadableRow, object_row, read_attachment, read_object

@@ -1,7 +1,5 @@
 """Where ovn-trace stops early, the trace continues with the packet that OVN really sends."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

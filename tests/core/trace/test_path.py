@@ -1,7 +1,5 @@
 """Converting ovn-trace output to a path of declared objects. The samples are from OVN 23.03 and newer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Importing another NB: which rows are imported, which are skipped, and what blocks the import."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

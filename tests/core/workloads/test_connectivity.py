@@ -1,7 +1,5 @@
 """The frames of `ovenbird check connectivity`, and how the listeners interpret the replies."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The warning about running workloads that get the first security group of their network."""
 
-from __future__ import annotations
-
 import pytest
 from tests.core.workloads.inventory_support import admitted, declared, running
 

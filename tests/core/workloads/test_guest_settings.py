@@ -1,7 +1,5 @@
 """The warnings about settings that running guests keep."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

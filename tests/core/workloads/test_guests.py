@@ -1,7 +1,5 @@
 """Which port an interface on br-int claims, depending on the tool that plugged it in."""
 
-from __future__ import annotations
-
 import pytest
 
 from ovenbird.plan.chassis.guests import claimed_port, port_of

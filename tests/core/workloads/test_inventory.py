@@ -1,7 +1,5 @@
 """A host's workload inventory, the changes that would disconnect workloads, and the resulting health reasons."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """After the databases are recreated, workloads stay plugged in until their attachments exist again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

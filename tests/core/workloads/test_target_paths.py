@@ -1,7 +1,5 @@
 """Which load balancer targets are excluded because of their host's tunnels, and which rows that gives."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """When a guest counts as unbound or flapping."""
 
-from __future__ import annotations
-
 from ovenbird.plan.chassis.guests import Guest, update_guests
 
 

@@ -1,7 +1,5 @@
 """A single central host enables TLS without losing data, and then refuses unauthenticated certificate requests."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What `test_adoption.py` shares with other tests."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

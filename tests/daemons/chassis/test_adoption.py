@@ -5,8 +5,6 @@ ovs-vswitchd runs with its dummy datapath, so it has real bridges, flows and Ope
 
 # ruff: noqa: F811 - the tests use imported fixtures
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

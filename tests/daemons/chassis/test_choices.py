@@ -1,7 +1,5 @@
 """What a host detects about itself before it starts any daemon, in a network namespace with real interfaces."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Moving a host's addresses to an Open vSwitch bridge: the move, its rollback, and later changes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

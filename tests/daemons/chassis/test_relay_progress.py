@@ -1,7 +1,5 @@
 """A relay that has missed a change of its Raft member is known to be behind (ADR 0052)."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from contextlib import AsyncExitStack, closing, suppress

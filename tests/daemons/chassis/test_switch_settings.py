@@ -1,7 +1,5 @@
 """Ownership of settings in the Open vSwitch database. Rows can select the kernel datapath without its module."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A dry-run audit reports what the active controller would change in NB, without changing it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

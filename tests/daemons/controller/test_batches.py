@@ -1,7 +1,5 @@
 """Large changes on real Raft clusters are declared atomically and unpacked exactly once, even after a crash."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

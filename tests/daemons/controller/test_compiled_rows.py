@@ -1,7 +1,5 @@
 """Runs compiled plans against a real ovsdb-server and ovn-northd, and checks SB and the ovn-northd log."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

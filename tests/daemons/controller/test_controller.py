@@ -1,7 +1,5 @@
 """The controller on real Raft clusters: it reconciles NB, leaves foreign rows alone, and isolates problems."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Only one controller is active at a time, whatever fails, and a deposed controller cannot write."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """System events are logged once, with their cause, even when the active controller changes."""
 
-from __future__ import annotations
-
 import pytest
 from tests.controller_bench import Databases
 from tests.daemons.gateways.drain_support import BINDING, chassis, declare, service

@@ -1,7 +1,5 @@
 """Routers that share an external network need no flows for each other. `bench.flow_growth` has the other cases."""
 
-from __future__ import annotations
-
 import pytest
 from bench.flow_growth import MODES, count_flows
 

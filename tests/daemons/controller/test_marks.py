@@ -1,7 +1,5 @@
 """Marks are where their readers look for them, and a host receives only those that it needs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """Waiting for chassis with a real ovn-northd: the result is done, lagging or dead, and always arrives in time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

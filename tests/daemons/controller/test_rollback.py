@@ -1,7 +1,5 @@
 """The history's limits, passwords, concurrent changes and older schemas, on a real database."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The store on a real Raft cluster: changes are atomic, applied once, and fail clearly when there is no quorum."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """What `test_raft_consistency.py` shares with other tests."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

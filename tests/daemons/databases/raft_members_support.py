@@ -1,7 +1,5 @@
 """What `test_raft_members.py` shares with other tests."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.daemons.site import Site

@@ -1,7 +1,5 @@
 """Active-backup databases on two hosts. The tests call the OCF agent directly instead of running Pacemaker."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

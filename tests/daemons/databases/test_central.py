@@ -1,7 +1,5 @@
 """The database tier with real servers: every startup scenario results in one cluster per database."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """One host's databases are converted to active-backup and back to Raft without changing their content."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """`listener_dscp` predicts the DSCP that the installed ovsdb-server sets on a listener from its command line."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The listener database must exist at all times, because systemd may start the server at any moment."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `pytest -rP` shows the longest gaps between acknowledged writes. On a busy machine they are meaningless.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """A status is consistent although the central hosts change while it is taken."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.daemons.site import cluster_of

@@ -1,7 +1,5 @@
 """Inconsistent members: a server that cannot apply a log entry skips it, rejects writes, and reports itself healthy."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -3,8 +3,6 @@
 The inactivity timeout of clients increases with them. A member that joins or returns affects neither timer nor leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

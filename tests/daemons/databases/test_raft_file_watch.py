@@ -1,7 +1,5 @@
 """Handling of a database file that is deleted while its server runs, or that is corrupt."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

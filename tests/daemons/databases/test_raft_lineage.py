@@ -1,7 +1,5 @@
 """Members that forget what they acknowledged: the loss is prevented, or else reported, and can be undone."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

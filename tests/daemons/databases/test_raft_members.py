@@ -1,7 +1,5 @@
 """Raft membership after hosts lose their files: only members that are up or can return stay listed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import uuid

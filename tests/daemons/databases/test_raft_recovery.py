@@ -1,7 +1,5 @@
 """Most central hosts are permanently lost: one copy becomes the new cluster, and hosts that return later join it."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Iterator

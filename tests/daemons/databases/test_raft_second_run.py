@@ -3,8 +3,6 @@
 The tests suspend the followers for longer than two election timers while the leader has an uncommitted entry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The listeners of real database servers: their inactivity timeout, and restoring closed ones."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """`ovenbird check --nb --sb` against databases that Ovenbird does not manage."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

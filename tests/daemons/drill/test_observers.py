@@ -1,7 +1,5 @@
 """A drill's observers report each database member as seen, off or unknown."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

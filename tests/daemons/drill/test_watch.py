@@ -1,7 +1,5 @@
 """A drill's observers on real Raft databases, and their detection of an unfenced controller."""
 
-from __future__ import annotations
-
 import signal
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What `test_watch.py` shares with other tests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What `test_drain.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

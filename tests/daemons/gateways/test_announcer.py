@@ -1,7 +1,5 @@
 """A gateway's announcer reads its addresses from a real SB server."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

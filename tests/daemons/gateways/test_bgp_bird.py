@@ -1,7 +1,5 @@
 """BIRD's control socket, tested against a local BIRD without a responding neighbor."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -2,8 +2,6 @@
 
 # ruff: noqa: F811 - the tests use imported fixtures
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """The gateway history keeps the details of a change, whatever happens to the router and its gateways later."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

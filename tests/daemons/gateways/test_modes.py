@@ -1,7 +1,5 @@
 """Gateway routers and shared gateway lists, on real databases with simulated chassis."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The controller separates partitioned gateways, on real databases with simulated chassis."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

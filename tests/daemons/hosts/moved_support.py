@@ -1,7 +1,5 @@
 """What `test_moved.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.daemons.site import Site
 from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually

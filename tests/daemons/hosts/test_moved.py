@@ -1,7 +1,5 @@
 """Central hosts that change their address or are replaced: members change one at a time, and all clients follow."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Dry runs on a host that already has Open vSwitch or OVN. Each case gets namespaces and real servers."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

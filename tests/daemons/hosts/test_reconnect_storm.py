@@ -1,7 +1,5 @@
 """What all hosts of a large cluster do at once must not overwhelm a central host, nor be repeated if it is slow."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager

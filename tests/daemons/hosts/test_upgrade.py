@@ -1,7 +1,5 @@
 """Hosts that run the first version and the current one work together during a rolling upgrade."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

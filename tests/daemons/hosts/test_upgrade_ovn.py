@@ -1,7 +1,5 @@
 """Databases of an older OVN are converted to the new schema once every host runs it, and ovn-northd waits for that."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

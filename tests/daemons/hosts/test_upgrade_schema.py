@@ -1,7 +1,5 @@
 """An Ovenbird database with an older schema: features that it cannot store are skipped, and everything else works."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """What `test_upgrade_ovn.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

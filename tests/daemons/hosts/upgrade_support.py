@@ -1,7 +1,5 @@
 """What `test_upgrade.py` shares with other tests."""
 
-from __future__ import annotations
-
 import subprocess
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A start that is cancelled leaves no daemon behind that its caller cannot stop yet."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which threads get real-time scheduling, as the kernel reports it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """After the packaged logrotate rule has run, the daemons write to their new log files."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The open-file limit of daemons, as the kernel reports it."""
 
-from __future__ import annotations
-
 import resource
 import subprocess
 import sys

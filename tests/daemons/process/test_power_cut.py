@@ -3,8 +3,6 @@
 The disk is the image of a loop device. A copy taken while it is mounted has only what was written to the device.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The agent exits after a signal that arrives while it restarts for a new configuration."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The agent notifies the systemd watchdog for as long as its event loop runs."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

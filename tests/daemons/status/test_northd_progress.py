@@ -1,7 +1,5 @@
 """How `status` reports an ovn-northd that claims to be active but writes nothing to SB."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator

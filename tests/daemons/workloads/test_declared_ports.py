@@ -1,7 +1,5 @@
 """How an agent reads its ports from the Ovenbird database, including malformed rows."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The agent sets `iface-id` in a real Open vSwitch database that other OVN managers also write to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What `test_hosts.py` shares with other tests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import ssl

@@ -1,7 +1,5 @@
 """What a join token, a host's certificate and a remote user can obtain, and the limits of the join endpoints."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

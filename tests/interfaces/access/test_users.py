@@ -3,8 +3,6 @@
 The token format is tested in `tests/core/pki`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Backups and bundles that are too large, malformed or damaged are refused, with little memory and CPU time."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import json

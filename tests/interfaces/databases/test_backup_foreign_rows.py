@@ -1,7 +1,5 @@
 """`backup restore` with the NB rows of other systems, on real databases and a real ovn-northd."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import select

@@ -1,7 +1,5 @@
 """Backups of real databases: verification and restore."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """Networks created with ovn-nbctl are imported alongside declared objects, and exported again."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """`ovenbird bundle`: the bundle can be read offline and contains none of this host's secrets."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """`check` prints the names of other systems' NB rows without letting them forge a finding."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.interfaces.command import ovenbird

@@ -1,7 +1,5 @@
 """The JUnit output of `ovenbird check connectivity`."""
 
-from __future__ import annotations
-
 from xml.etree import ElementTree
 
 from ovenbird.cli.diagnosis.connectivity import as_junit

@@ -1,7 +1,5 @@
 """Host and database member commands, and the status of stale members: real database servers, no agents."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """`join` on a host that is already in a cluster: its certificate is valid, or the token must renew it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Hosts can join at the same time, although the agents restart to follow the new configuration."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """A join must not disconnect workloads, and a central host must answer on the network without its database."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import ssl

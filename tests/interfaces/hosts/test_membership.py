@@ -1,7 +1,5 @@
 """What an installation learns from a real central host about its membership."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

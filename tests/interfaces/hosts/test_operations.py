@@ -1,7 +1,5 @@
 """Removal, replacement, join and apply beside other operations: the real API and databases, without agents."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The leave endpoint: a cluster host can remove only itself, and a copy of it cannot."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from pathlib import Path

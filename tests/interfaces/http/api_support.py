@@ -1,7 +1,5 @@
 """What `test_api.py` shares with other tests."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -1,7 +1,5 @@
 """The HTTP API over a real Unix socket and real databases: responses, errors, limits and the socket's lifecycle."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

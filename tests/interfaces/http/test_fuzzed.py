@@ -5,8 +5,6 @@ None may cause a server error or a response that differs from its schema.
 `OVENBIRD_FUZZ=200` sends more requests.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

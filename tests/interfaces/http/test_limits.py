@@ -1,7 +1,5 @@
 """A request that exceeds an API limit gets an error naming the limit, and other clients are still served."""
 
-from __future__ import annotations
-
 import json
 import socket
 

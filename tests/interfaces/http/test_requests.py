@@ -1,7 +1,5 @@
 """Validation of API requests: what is refused, with which error, and that earlier clients still work."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

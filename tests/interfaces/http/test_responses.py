@@ -1,7 +1,5 @@
 """Every endpoint has a response schema, and its real responses match it."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """scripts/demo explains every result of its drill, whether it ran once, several times or not at all."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ovenbird docs` prints the pages that messages refer to."""
 
-from __future__ import annotations
-
 import pytest
 from tests.documentation import BY_FILE, messages, references
 from tests.interfaces.command import ovenbird

@@ -1,7 +1,5 @@
 """The command reference matches the commands' help."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ovenbird.cli.reference import page

@@ -1,7 +1,5 @@
 """The manual's site, built by scripts/docs and searched in a browser as an operator would."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import threading

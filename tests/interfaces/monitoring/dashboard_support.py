@@ -1,7 +1,5 @@
 """What `test_dashboard.py` shares with other tests."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests examples/alerts.yaml with Debian's promtool: each alert fires for its fault and not for a near miss."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

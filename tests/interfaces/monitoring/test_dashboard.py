@@ -1,7 +1,5 @@
 """Checks the Grafana dashboard against the TypeScript types that Grafana publishes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A central host's monitoring endpoints: on its socket, through the CLI, and remotely with a certificate or token."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

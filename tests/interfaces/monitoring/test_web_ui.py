@@ -1,7 +1,5 @@
 """The web UI: untrusted text is never markup, the proxy serves no other site, and stale data is flagged."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Managing objects with the CLI against a real API: output, refusals and exit codes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

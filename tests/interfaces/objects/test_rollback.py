@@ -1,7 +1,5 @@
 """The history of revisions on a real database: rollbacks, and the changes that `events` shows."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any

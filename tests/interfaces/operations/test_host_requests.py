@@ -1,7 +1,5 @@
 """Requests to hosts, here for logs: who receives them, also among older agents, and who may answer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

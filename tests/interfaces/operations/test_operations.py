@@ -1,7 +1,5 @@
 """The records of operations in a real database, and `ovenbird operation`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Command-line input: names with special characters, several names at once, and files from shells and other systems."""
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

@@ -1,7 +1,5 @@
 """The CLI without a server: usage, help, completion and connection errors."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

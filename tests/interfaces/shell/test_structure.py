@@ -1,7 +1,5 @@
 """The command tree: its help, its old names, and the commands that refuse --context and --bundle."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Untrusted text is printed without controlling the terminal or imitating our output. JSON preserves it exactly."""
 
-from __future__ import annotations
-
 import json
 
 import click

@@ -1,7 +1,5 @@
 """Files that other users plant in a directory are never executed or followed, and only root can write our files."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The status of three central hosts while database members fail, hang and recover."""
 
-from __future__ import annotations
-
 import signal
 import time
 

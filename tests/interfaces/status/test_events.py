@@ -1,7 +1,5 @@
 """The event log: the list, the resumable stream, and recorded refusals."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

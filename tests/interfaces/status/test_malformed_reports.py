@@ -1,7 +1,5 @@
 """A malformed host report does not block changes to NB, API requests, or the reports of other hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

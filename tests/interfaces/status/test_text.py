@@ -1,7 +1,5 @@
 """The text output of `ovenbird status` for a healthy and a degraded snapshot."""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import replace

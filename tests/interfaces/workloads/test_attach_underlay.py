@@ -1,7 +1,5 @@
 """A joined host declares no underlay interface, so the one that it reports is protected from `port attach`."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Guards for hosts with guests or foreign gateway ports: real databases, with SB rows written as OVN writes them."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """API responses for ports in use."""
 
-from __future__ import annotations
-
 DECLARED = """
 {kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254}}
 ---

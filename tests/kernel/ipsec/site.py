@@ -1,7 +1,5 @@
 """Operates and observes the encrypted tunnels of the connections drill's lab."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

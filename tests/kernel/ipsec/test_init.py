@@ -1,7 +1,5 @@
 """A cluster that is encrypted from its first packet, with its tunnel endpoints on provider bridges."""
 
-from __future__ import annotations
-
 import pytest
 from tests.kernel.ipsec.site import MARKER, Underlay, dropping, ip
 from tests.lab.cluster.site import Capture, Site, ping, quiet

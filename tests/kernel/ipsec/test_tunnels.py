@@ -1,7 +1,5 @@
 """Encrypted tunnels on a running cluster: they fail closed, and no routine event interrupts them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

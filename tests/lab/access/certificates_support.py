@@ -1,7 +1,5 @@
 """What `test_certificates.py` shares with other tests."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """What `test_clients.py` shares with other tests."""
 
-from __future__ import annotations
-
 import shutil
 
 from tests.lab.hosts.join_support import asked

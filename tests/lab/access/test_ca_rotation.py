@@ -1,7 +1,5 @@
 """A CA rotation ends in a defined state when it loses its record, its key or its executor."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """Certificates of a running cluster: renewal without restarts, recovery from expiry, RBAC, and CA rotation."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """A client keeps its access through a CA rotation, a recovery and a failover of the virtual IP, or is told why not."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

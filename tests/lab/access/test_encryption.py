@@ -1,7 +1,5 @@
 """Enabling TLS on a running cluster that is configured by a file and uses plain TCP."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

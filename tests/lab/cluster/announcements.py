@@ -1,7 +1,5 @@
 """Times the announcements in a capture, from the claim of a router."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from tests.lab.cluster.site import Capture, seconds_of

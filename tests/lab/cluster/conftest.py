@@ -1,7 +1,5 @@
 """The cluster that the tests in this folder share. It is repaired after each test that breaks it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """UDP servers and clients that run in workloads and outside, for the tests of DNS and of fragments."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -6,8 +6,6 @@ It signals when every flow has had `ENOUGH` replies, and after a stop request wa
 measurement has a defined start and end even on a slow machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 It reads SB from any member that responds, so it keeps working while others are down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Long-lived flows of several kinds, each on one socket, between peers that a test controls through pipes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

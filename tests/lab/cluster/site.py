@@ -9,8 +9,6 @@
 vm1 and vm4 use SNAT, vm2 has a floating IP on the gateway, and vm3 has a distributed floating IP.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

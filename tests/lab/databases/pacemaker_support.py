@@ -1,7 +1,5 @@
 """What `test_pacemaker.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

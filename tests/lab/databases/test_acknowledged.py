@@ -1,7 +1,5 @@
 """With active-backup databases, a single fault loses nothing that Ovenbird has acknowledged."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """All central hosts lose their data. Workloads keep running before and after a backup is restored."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 Converting the files needs systemd and is tested in `tests/hosts/test_conversion.py`.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

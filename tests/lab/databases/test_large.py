@@ -1,7 +1,5 @@
 """The life cycle of a large SB. It prints the table of docs/reference/sizing.md, which has `OVENBIRD_SB_MB=300`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

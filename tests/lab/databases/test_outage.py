@@ -1,7 +1,5 @@
 """An outage of the only central host is no evidence about other hosts, and leaves a gateway with a copy of SB."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

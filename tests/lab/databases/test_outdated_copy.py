@@ -1,7 +1,5 @@
 """An outage of SB never reopens a port that another system's ACL has blocked (ADR 0052)."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

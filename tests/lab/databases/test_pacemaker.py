@@ -3,8 +3,6 @@
 Skipped unless Pacemaker is installed, which scripts/test does. `OVENBIRD_FAILOVERS=20` sets the number of failovers.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

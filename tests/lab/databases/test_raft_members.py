@@ -1,7 +1,5 @@
 """Loss of disks, files and central hosts, injected as drills and `ovenbird lab fault` do, all on one cluster."""
 
-from __future__ import annotations
-
 import signal
 from concurrent.futures import ThreadPoolExecutor
 

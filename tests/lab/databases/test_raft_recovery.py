@@ -1,7 +1,5 @@
 """Two of three central hosts are permanently lost. The cluster is recovered from the third without a traffic outage."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """The daemons of the central hosts ride out what stock OVN rides out."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

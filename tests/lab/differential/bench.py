@@ -1,7 +1,5 @@
 """The lab of the differential test: declares sites, starts their guests and reads the Northbound rows."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """Random edits of a running site. Each takes one field, or one new object, from another generated site."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections import defaultdict

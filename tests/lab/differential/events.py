@@ -3,8 +3,6 @@
 A workload that gets the address of a deleted one must not get its connections.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

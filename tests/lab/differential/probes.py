@@ -1,7 +1,5 @@
 """Chooses the packets to send in a site, and the sites that are worth sending them in."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

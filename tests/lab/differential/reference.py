@@ -1,7 +1,5 @@
 """The reference model: what the manual says happens to a packet. It must not import Ovenbird."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cache

@@ -1,7 +1,5 @@
 """Small sites in which the model, `ovenbird trace` and real packets once disagreed, with the packets that show it."""
 
-from __future__ import annotations
-
 from tests.lab.differential.reference import OUTSIDE, Packet
 from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, Guest, Objects, Site, Spec
 

@@ -1,7 +1,5 @@
 """Generates sites: manifests that `apply` accepts, and the state of their workloads."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, replace
 from typing import Any

@@ -5,8 +5,6 @@ once. Its workloads must also outlast the generated `Events`. For a long run,
 set OVENBIRD_SITES=100, and OVENBIRD_SEED for other sites.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

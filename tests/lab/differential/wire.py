@@ -4,8 +4,6 @@ The kernels of the namespaces resolve neighbors and reply. Each packet carries a
 sequence number of a TCP SYN, in the ID of a DNS query, otherwise in the payload.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

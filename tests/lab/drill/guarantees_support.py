@@ -1,7 +1,5 @@
 """What `test_guarantees.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.cache import CHECKOUT
 from tests.lab.labs import IN_GUEST
 

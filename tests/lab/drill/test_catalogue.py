@@ -1,7 +1,5 @@
 """Every drill passes within its own limits, on the smallest lab that it accepts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import cache

@@ -4,8 +4,6 @@ The lab has the minimum number of hosts for these drills. All hosts share this m
 hypervisor occasionally withholds one for 100 ms, which makes a run invalid.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

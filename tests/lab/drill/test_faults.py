@@ -1,7 +1,5 @@
 """Each drill fault takes effect, can be healed, and is cleaned up after its time limit or a killed runner."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shlex

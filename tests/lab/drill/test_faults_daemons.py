@@ -1,7 +1,5 @@
 """Faults of real daemons: how the Raft databases of three central nodes with agents react to each fault."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

@@ -1,7 +1,5 @@
 """The table of guarantees: each gateway event on each uplink and layout. The results go to reports/guarantees."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """Safe drills on a live cluster, using a lab node that acts as a real host and is unaware of the lab."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A complete cluster under a drill's load and observers, with the NB leader and then the active gateway killed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The table of ordinary events, beside stock OVN. The results go to reports/guarantees, by release and datapath."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """The traffic probe on the loopback interface of its own network namespace: every type of stream, and interruptions."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

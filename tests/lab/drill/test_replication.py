@@ -1,7 +1,5 @@
 """`ovenbird drill connections` at full size. It builds its own lab, and waits four times for five minutes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """What `test_bgp.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """What `test_foreign_routers.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 
 from tests.lab.hosts.join_support import OVENBIRD, ovenbird

@@ -1,7 +1,5 @@
 """What `test_replication.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

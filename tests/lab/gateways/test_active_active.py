@@ -1,7 +1,5 @@
 """The gateway ports of an active-active router fail over by BFD, and keep their connections."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from functools import partial

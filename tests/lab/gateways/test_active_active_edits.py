@@ -1,7 +1,5 @@
 """An active-active router keeps each connection, and the ICMP errors about it, on one gateway port."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """What an upgrade does to the active-active routers of earlier versions."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from functools import partial

@@ -8,8 +8,6 @@
 The tests check packets and the kernel routes of the upstream host.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The rows are those that Neutron 2026.1 writes for a VLAN network with a bare-met
 group names its router, and has a copy of the router's priorities.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ They are written through a client's certificate, from a host that is not central
 from their host names. tests/hosts has the same with the real Neutron and Incus.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Four gateways in two zones: placement, failover, and returning gateways that must not disturb the active ones."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 All traffic is started from the outside. A workload's own packets would correct what the switch has learned.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections import defaultdict

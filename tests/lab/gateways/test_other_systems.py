@@ -1,7 +1,5 @@
 """Rows that were imported, and settings that other systems write on a chassis."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

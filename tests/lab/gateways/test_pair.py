@@ -1,7 +1,5 @@
 """One of two gateways fails while no other host has workloads behind the router, so the survivor has no BFD peer."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 
 import pytest

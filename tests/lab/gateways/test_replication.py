@@ -1,7 +1,5 @@
 """Established connections survive planned moves and, with continuous replication, the loss of a gateway."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The uplink listener receives only the relevant replies, even if the host drops all input or the link is flooded."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What `test_join.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

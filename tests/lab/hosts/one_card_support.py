@@ -1,7 +1,5 @@
 """What `test_one_card.py` shares with other tests."""
 
-from __future__ import annotations
-
 OUTSIDE, FLOATING = "172.16.0.254", "172.16.0.102"
 DECLARED = f"""
 kind: ExternalNetwork

@@ -1,7 +1,5 @@
 """The agent on chassis hosts in a lab, with real Open vSwitch and real tunnels, verified by pings between workloads."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A lab whose nodes are configured by a static cluster file, as every lab of older versions was."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

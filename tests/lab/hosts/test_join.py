@@ -1,7 +1,5 @@
 """Unconfigured hosts form a cluster: `init` on the first, and `join` with a token on each of the others."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

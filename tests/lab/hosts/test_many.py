@@ -1,7 +1,5 @@
 """A cluster with enough simulated hosts for heartbeat locks. Its real compute host n1 uses one too."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

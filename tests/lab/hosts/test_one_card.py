@@ -6,8 +6,6 @@ The host's address moves to the bridge `br-ext`. On h3, all input from that brid
 blocked the host's traffic through it.
 """
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import Site, ping, quiet
 from tests.lab.hosts.one_card_support import DECLARED, FLOATING, OUTSIDE

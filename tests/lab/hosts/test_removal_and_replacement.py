@@ -1,7 +1,5 @@
 """Hosts are removed and replaced although commands and agents are killed halfway, in a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The Ovenbird database tells a host only of changes that concern it, as the server's own log of its messages shows."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """A cluster that stores all marks in `Cluster.marks` is upgraded host by host, and one host is downgraded again."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from functools import partial

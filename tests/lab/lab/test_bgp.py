@@ -1,7 +1,5 @@
 """A lab with routed uplinks and without agents: the upstream host learns routes by BGP and withdraws them by BFD."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync

@@ -1,7 +1,5 @@
 """The `ovenbird lab` command as a user runs it, with the production agent on every node."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

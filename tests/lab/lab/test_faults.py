@@ -1,7 +1,5 @@
 """Faults tested by their effects: packets are dropped, processes are frozen, nodes lose power, and all recover."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 import socket

@@ -1,7 +1,5 @@
 """`lab up` builds its cluster with `init` and `join`, and finishes that after an interruption."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

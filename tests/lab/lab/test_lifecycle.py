@@ -1,7 +1,5 @@
 """The lifecycle of a lab: create, repair and remove, leaving nothing behind even after an interruption."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Isolation of lab nodes: what a node sees, what it persists, and what is visible of it from the machine."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The upstream host answers on untagged and tagged networks without the 8021q module."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The volumes of central nodes: sparse but large enough for big databases, and never mounted twice."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 from collections.abc import Iterator

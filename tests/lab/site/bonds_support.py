@@ -1,7 +1,5 @@
 """What `test_bonds.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import Site
 from tests.lab.guest_events import shell
 

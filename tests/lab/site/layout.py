@@ -1,7 +1,5 @@
 """The cluster of tests/lab/cluster in the production layout, and what its tests share."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Uplinks with one bond member on each of two switches. Linux bonds and an LACP partner need the kernel guest."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

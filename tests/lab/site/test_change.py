@@ -1,7 +1,5 @@
 """A cluster of the previous version is upgraded, and changes to a tunnel network, host by host under traffic."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

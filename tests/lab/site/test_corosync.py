@@ -1,7 +1,5 @@
 """Active-backup databases on two networks."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology, await_healthy

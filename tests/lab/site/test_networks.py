@@ -1,7 +1,5 @@
 """Each of two networks fails alone."""
 
-from __future__ import annotations
-
 import json
 import re
 

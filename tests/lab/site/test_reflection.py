@@ -1,7 +1,5 @@
 """Switch ports that send a host's own frames back to it. g1 has a plain uplink, and g2 an Open vSwitch bond."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

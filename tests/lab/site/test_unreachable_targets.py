@@ -1,7 +1,5 @@
 """Load balancers avoid a host that has lost its tunnels but still reports that its targets are healthy."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

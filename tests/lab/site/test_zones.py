@@ -1,7 +1,5 @@
 """A zone with the database leaders and two gateways loses power."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """The output of status, wait and apply in a real cluster, while it is healthy and while a gateway is down."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """An undisturbed lab stays HEALTHY while every core is busy: for 15 minutes, or for `OVENBIRD_STEADY_S` seconds."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """What `test_internal_load_balancers.py` shares with other tests."""
 
-from __future__ import annotations
-
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird_lab.lab.node import Node
 

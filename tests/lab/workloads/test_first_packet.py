@@ -1,7 +1,5 @@
 """The very first packet after `port attach --wait` arrives, and wrong ARP entries of the underlay are corrected."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Load balancers with an address in an internal network: who reaches them, and what they do not depend on."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

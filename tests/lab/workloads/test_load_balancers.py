@@ -1,7 +1,5 @@
 """Load balancers end to end: which target answers which client, across changes and gateway failures."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import Counter

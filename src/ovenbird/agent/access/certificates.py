@@ -4,8 +4,6 @@ Also fetches the CA key on a central host, and deletes it from a host that is no
 file the operator manages the keys, and this module only reports on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Fetches this host's keys when a static cluster migrates to TLS (`ovenbird.plan.operations.encryption`)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Shuts down the roles of a host that was removed from its cluster, and archives its databases."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A reset changes only this machine. It must never write to the cluster, because the original may be running there.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

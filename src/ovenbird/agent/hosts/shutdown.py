@@ -4,8 +4,6 @@ The request is a file below /run, so it does not survive a reboot; cancelling th
 announces the shutdown, and the active controller then treats the host as a drained gateway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Queries this host's daemons for the host report. A failed query means unknown, never down."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import replace

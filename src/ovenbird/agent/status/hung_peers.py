@@ -1,7 +1,5 @@
 """Reads from a few other hosts' reports whether a daemon that is hung here is hung there too."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Serves metrics on a host that is not central. Modules are loaded and the port is opened only on demand."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import time

@@ -4,8 +4,6 @@ Each repair is one event in the agent's own log. The latest few are kept in memo
 databases were unavailable are reported afterwards. A repair that keeps recurring is reported at growing intervals.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import time

@@ -4,8 +4,6 @@ Each write is an entry in a replicated log that is synced to disk, so the row is
 a heartbeat is due. In a large cluster, a compute host holds a lock in place of most heartbeats (ADR 0038).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -3,8 +3,6 @@
 Probes enter the provider bridge through its local port, so foreign routers on the same gateway receive them too.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Creates the tasks of every chassis: workloads, tunnels, conntrack and the agent's own health."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -3,8 +3,6 @@
 This module is imported late, because starting the daemons does not need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial

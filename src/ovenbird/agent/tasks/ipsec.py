@@ -1,7 +1,5 @@
 """Starts the encryption of tunnels when it is first needed. Until then, its modules are not even loaded."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Configures Corosync and Pacemaker on the central hosts of an active-backup cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Applies the cluster-wide flags, and executes the requests to this host."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

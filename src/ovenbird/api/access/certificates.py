@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird cert list`, `renew` and `rotate-ca`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 

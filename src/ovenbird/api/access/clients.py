@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird client`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import Annotated

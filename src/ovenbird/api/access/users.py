@@ -1,7 +1,5 @@
 """User access: the endpoints behind `ovenbird access` and `ovenbird login`."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time

@@ -3,8 +3,6 @@
 The controller's own writes do not wait, so a standby that has failed delays no gateway failover.
 """
 
-from __future__ import annotations
-
 from starlette.requests import Request
 from starlette.responses import Response
 

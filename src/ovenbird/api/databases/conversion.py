@@ -4,8 +4,6 @@ Both operations restart the API, so no request can wait for their end. A client 
 its request until the response says that it is over.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

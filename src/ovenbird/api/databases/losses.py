@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird db lost` and `ovenbird db acknowledge`."""
 
-from __future__ import annotations
-
 from starlette.requests import Request
 
 from ovenbird.api.http.calls import Call, Permission

@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird db restart` and `ovenbird db move-leader`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """The result of a full audit: everything that the active controller would still change in NB, with reasons."""
 
-from __future__ import annotations
-
 from ovenbird.api.diagnosis.schemas import Audit
 from ovenbird.controller.election.leadership import LeadershipLost
 from ovenbird.controller.service import ControllerService

@@ -4,8 +4,6 @@ Rows that other systems created are read too, because they can be just as unsafe
 must never treat data that it could not read as absent.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ Hosts inject the probes on behalf of their workloads (`host.workloads.connectivi
 traced with ovn-trace. One that a security group rule blocks does not count as a failure.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Checks, packet traces and connectivity probes."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NotRequired, Self
 
 from pydantic import Field, model_validator

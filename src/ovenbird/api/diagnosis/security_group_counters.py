@@ -4,8 +4,6 @@ OVN translates each rule into logical flows in SB. The cookie of an OpenFlow flo
 flow's UUID. Counts are not stored: a flow that is reinstalled starts at 0.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ ovn-trace reads all of SB, which takes much memory and time in a large network. 
 time in a subprocess, and kills it if it takes too long or writes too much, so a client cannot block the agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import nullcontext

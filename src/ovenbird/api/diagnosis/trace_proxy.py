@@ -5,8 +5,6 @@ therefore forwards it and solicits again, until ovn-trace overflows its stack. A
 because the replies and errors of routers have their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import tempfile

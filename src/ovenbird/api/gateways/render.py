@@ -1,7 +1,5 @@
 """JSON for gateways, router moves, and the gateway ports of routers that other systems created."""
 
-from __future__ import annotations
-
 import time
 
 from ovenbird.api.gateways.schemas import ForeignRouters, Gateways, Moves

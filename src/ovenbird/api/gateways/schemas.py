@@ -1,7 +1,5 @@
 """Gateways and the routers on them."""
 
-from __future__ import annotations
-
 from typing import NotRequired
 
 from ovenbird.api.http.replies import Body, DryRun, Query

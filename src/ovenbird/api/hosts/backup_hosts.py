@@ -4,8 +4,6 @@ They survive the central hosts and keep forwarding. Once they are declared, the 
 routers, attachments and tunnels in place, and each can join like a reinstalled host.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

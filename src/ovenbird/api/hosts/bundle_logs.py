@@ -4,8 +4,6 @@ A host posts its logs to the central host that asked, which keeps them out of th
 hosts without certificates of the cluster's own CA, put them into their host report.
 """
 
-from __future__ import annotations
-
 from itertools import batched
 from typing import Any
 

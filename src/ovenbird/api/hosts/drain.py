@@ -1,7 +1,5 @@
 """The part of a drain's response that says whether the host is safe to switch off."""
 
-from __future__ import annotations
-
 from ovenbird.api.gateways.schemas import SwitchOff
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.controller.gateways.operations import GatewayOperations

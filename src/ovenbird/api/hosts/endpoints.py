@@ -1,7 +1,5 @@
 """Has hosts check their new tunnel addresses before a change is stored."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird host add|remove|replace`, `db members` and `check --without`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from starlette.requests import Request

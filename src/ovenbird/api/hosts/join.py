@@ -6,8 +6,6 @@ join token. A host that leaves or renews authenticates with its certificate, and
 Importing this module takes 0.3 s, so import it in a thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Rate limits of the join, witness and renewal endpoints, which anyone on the network can reach."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Any

@@ -1,7 +1,5 @@
 """The join endpoints, which hosts of different versions call during a rolling upgrade."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, NotRequired
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """Tells a machine whether its installation is a member of this cluster, and keeps copies from acting for a host."""
 
-from __future__ import annotations
-
 import time
 
 from ovenbird.api.hosts.join_schemas import AskMembership, Membership

@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird upgrade`."""
 
-from __future__ import annotations
-
 from starlette.requests import Request
 
 from ovenbird.api.http.calls import Call, Permission

@@ -4,8 +4,6 @@ The witness calls twice with its token. First it sends its CA certificate and re
 cluster. Then it sends the signed certificate. Both calls can be repeated.
 """
 
-from __future__ import annotations
-
 import logging
 
 from pydantic import ValidationError

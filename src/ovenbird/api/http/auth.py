@@ -4,8 +4,6 @@ A refused token is logged, and the error, which includes a hint, is delayed. If 
 pending, the user does not get the response.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import logging

@@ -4,8 +4,6 @@ This is the only place in the API that may catch all exceptions. An unexpected e
 response contains the same id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

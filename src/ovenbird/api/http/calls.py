@@ -3,8 +3,6 @@
 On a central host's Unix socket, anyone who can open the socket may call every endpoint (`ovenbird.api.server`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import re

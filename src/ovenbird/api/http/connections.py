@@ -4,8 +4,6 @@ A client that connects while the API is full gets an error, and so tries another
 to import: load it in a thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import pwd
 import socket

@@ -1,7 +1,5 @@
 """The token that authenticates monitoring systems on every host, and the rate limit per address."""
 
-from __future__ import annotations
-
 import hmac
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Token bucket rate limiting."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Base classes of requests."""
 
-from __future__ import annotations
-
 from typing import Annotated, ClassVar
 
 from pydantic import BaseModel, ConfigDict, Field

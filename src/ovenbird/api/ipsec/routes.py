@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird ipsec`."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

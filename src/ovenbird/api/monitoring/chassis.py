@@ -4,8 +4,6 @@ They report only on this host, so they work while no central host is reachable. 
 it in a thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads metrics about this host's database files, backups and certificates from disk. It must never write."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass

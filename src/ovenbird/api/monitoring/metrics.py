@@ -4,8 +4,6 @@ Unknown values are omitted: a failed query gives no sample, never 0. Label value
 routers, load balancers and databases. This module takes 0.2 s to import, so load it in a thread.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Over the network they accept a host certificate or a token (`ovenbird.api.http.a
 because a certificate would also give access to the databases.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import time

@@ -4,8 +4,6 @@ The UI is read-only and shows what `status`, `gateway list`, `gateway history` a
 hosts is passed as data, never as markup. Concurrent viewers share one snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import secrets

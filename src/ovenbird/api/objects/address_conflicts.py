@@ -3,8 +3,6 @@
 Probing must never make an apply fail: an address that cannot be probed in time is allocated with a warning.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The ports, routers and networks that other systems created, for `describe` and `trace`."""
 
-from __future__ import annotations
-
 from ovenbird.api.gateways.schemas import GatewayPort
 from ovenbird.api.objects.objects import gateway_port_json, rows_json
 from ovenbird.api.objects.schemas import ForeignObject

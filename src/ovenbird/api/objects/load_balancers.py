@@ -1,7 +1,5 @@
 """The state of the declared load balancers, as NB and SB have it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

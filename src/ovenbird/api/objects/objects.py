@@ -1,7 +1,5 @@
 """Parses declared objects from requests, and renders them as JSON."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The endpoints that use the history: the changes of one revision, and the rollback to an earlier one."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

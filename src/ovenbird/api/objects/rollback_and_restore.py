@@ -1,7 +1,5 @@
 """Returns objects and attachments to an earlier state: that of a backup or of a revision."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests and replies of declared objects, their history and their workloads."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal, NotRequired, Self
 
 from pydantic import Field, SkipValidation, field_validator, model_validator

@@ -1,7 +1,5 @@
 """JSON for ports in use: their host, their addresses and the state of their workload."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from ovenbird.api.objects import schemas

@@ -4,8 +4,6 @@ Only the addressed hosts receive it (`controller.records.requests`).
 Each agent responds in its host report.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird operation`, and the response of every endpoint that starts an operation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, TypeVar, cast
 

@@ -1,7 +1,5 @@
 """The endpoints behind `ovenbird pause` and `ovenbird resume`, and the checks that refuse requests during a pause."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from typing import Annotated

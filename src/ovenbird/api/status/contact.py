@@ -1,7 +1,5 @@
 """Diagnoses why an agent is not reporting: its host is unreachable, or its certificate is rejected."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Sequence

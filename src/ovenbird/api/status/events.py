@@ -4,8 +4,6 @@ Events have ids, so a client can resume a stream on any central host. Events fro
 repeated, because clocks differ and some events are recorded late. Clients discard ids that they have already seen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

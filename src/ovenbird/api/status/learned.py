@@ -1,7 +1,5 @@
 """Counts the addresses that each logical port has added to SB. OVN has no limit for them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -6,8 +6,6 @@ which the active controller's host does once after each change, unless a waiting
 never increment it, because every chassis responds with a write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -3,8 +3,6 @@
 None always means that the query failed, and the adjacent `why` gives the reason.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 

@@ -1,7 +1,5 @@
 """The health of the cluster."""
 
-from __future__ import annotations
-
 from typing import NotRequired
 
 from ovenbird.api.gateways.schemas import GatewayPriority

@@ -1,7 +1,5 @@
 """Reads chassis and gateway bindings from SB in a single transaction. Nothing is cached."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain

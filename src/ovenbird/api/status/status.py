@@ -4,8 +4,6 @@ All queries run concurrently, each with its own deadline. Anything that does not
 the reason. This module must not evaluate health itself, and one failed query must not affect the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable, Mapping

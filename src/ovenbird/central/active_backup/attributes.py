@@ -3,8 +3,6 @@
 A host's attributes disappear when it leaves. All methods raise `OvenbirdError`.
 """
 
-from __future__ import annotations
-
 import re
 
 from ovenbird.pacemaker.status import query_pacemaker

@@ -1,7 +1,5 @@
 """Reads the position of this host's three copies, and stores terms and standbys in the active Ovenbird database."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Collection

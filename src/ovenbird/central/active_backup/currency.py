@@ -1,7 +1,5 @@
 """Keeps the replicas of a standby that is not in sync out of backups and exports."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ovenbird.model.cluster import Database

@@ -3,8 +3,6 @@
 With a second Corosync link, a host that loses this network keeps its quorum, although no client can reach it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ This module must never promote a host: it sets the promotion score and prepares 
 begins when Pacemaker requests it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

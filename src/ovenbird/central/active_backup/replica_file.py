@@ -4,8 +4,6 @@ A server stops reading at a bad record and serves the rest, whether a power loss
 has damaged an earlier one. Only the first is harmless.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import os

@@ -4,8 +4,6 @@ It always starts as a read-only standby. If it dies on the active host, this mod
 faster than a failover, unless its file has lost records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -3,8 +3,6 @@
 A server says that it replicates even after its connection is gone, so its word is not enough.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -3,8 +3,6 @@
 Pacemaker chooses the active host through the OCF agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -4,8 +4,6 @@ A backup is a tar file of standalone OVSDB databases, so the standard tools can 
 only when it is complete. This module must never write to a database.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

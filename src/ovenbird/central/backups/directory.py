@@ -1,7 +1,5 @@
 """The directory of a host's backups, and the record of the order in which they were made."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The command runs as root, so it is a file that only root can have written, and never part of the desired state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -4,8 +4,6 @@ The source can be a standalone or clustered database file, an Ovenbird backup, o
 and never modified.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

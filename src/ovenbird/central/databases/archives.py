@@ -3,8 +3,6 @@
 Nothing prunes an archive that has lost changes, or its record.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from dataclasses import dataclass

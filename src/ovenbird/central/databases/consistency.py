@@ -4,8 +4,6 @@ A member is inconsistent if it has skipped a log entry (`plan.raft.peer_reports`
 because after compaction and a restart the server reports "ok" although the change is still missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

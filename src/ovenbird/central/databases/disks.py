@@ -1,7 +1,5 @@
 """The disks that hold the databases: free space and write latency."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -9,8 +9,6 @@ packets of its open connections are answered with a TCP reset, and its own reset
 closes them. The ports for clients treat every address but those of their clients in that way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Reads the framing that standalone and clustered database files share (ovsdb(5)), also while a server is writing."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

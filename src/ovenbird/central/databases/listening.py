@@ -8,8 +8,6 @@ database has empty RBAC tables, so clients with a role cannot write to it.
 This module must never disconnect a client unnecessarily, nor write to a replicated database.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -3,8 +3,6 @@
 With active-backup databases it runs on the active host and connects through local sockets.
 """
 
-from __future__ import annotations
-
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.layout import Layout
 from ovenbird.model.versions import is_older

@@ -1,7 +1,5 @@
 """Probes every member of the three databases in parallel, each with its own timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """The ovsdb-server of one database. Each database has its own process, so that one cannot stall another."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the databases of an OVN that Ovenbird does not manage. This module must never write to them."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

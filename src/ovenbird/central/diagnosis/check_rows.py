@@ -1,7 +1,5 @@
 """Reads the chassis, gateway ports and provider switches of any OVN, for `ovenbird check`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

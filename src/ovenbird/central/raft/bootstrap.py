@@ -1,7 +1,5 @@
 """Inspects this host's database file and the other central hosts before a database is created or joined."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

@@ -8,8 +8,6 @@ The election of a follower can be postponed, but that also keeps it from voting.
 another host is the leader. A member that has become a candidate is left alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

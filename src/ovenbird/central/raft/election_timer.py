@@ -4,8 +4,6 @@ It watches this host's own members. A follower processes the same data as its le
 which timer is needed. `plan.raft.election_timer` computes the value. An idle server must never be queried often.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

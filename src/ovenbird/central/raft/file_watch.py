@@ -4,8 +4,6 @@ A server keeps running when its file is deleted, but loses all data when it exit
 corrupt byte never starts again; if its cluster works without it, the host can rejoin as a new member.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

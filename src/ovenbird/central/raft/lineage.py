@@ -5,8 +5,6 @@ The host follows its member's file, and records and reports the lineage (`plan.d
 lineage contradicts the leader's. The host then rejoins as a new member, unless its log can be rewound (ADR 0040).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -4,8 +4,6 @@ A server replaces entries only in memory, and appends the new ones to its file. 
 compaction, the file therefore shows that committed entries were replaced, and still has them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import mmap

@@ -3,8 +3,6 @@
 This module never deletes a database file or writes into one. New files are created under another name and renamed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

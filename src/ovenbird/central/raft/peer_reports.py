@@ -1,7 +1,5 @@
 """Reads the other central hosts' reports about their database members from the Ovenbird database."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import AbstractAsyncContextManager, nullcontext

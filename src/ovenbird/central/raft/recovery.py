@@ -5,8 +5,6 @@ that it survives an agent restart. The IDs of replaced clusters are published in
 decides what may be recovered. This module must never delete a database file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection, Set

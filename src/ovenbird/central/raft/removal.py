@@ -5,8 +5,6 @@ committed. An unreachable member is not considered lost: that needs evidence in 
 (`ovenbird.plan.raft.quorum`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Makes all clients of a database give up entries that the cluster has lost, including clients that are not ours."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ovenbird.model.cluster import Database

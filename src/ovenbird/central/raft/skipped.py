@@ -3,8 +3,6 @@
 A server skips a whole entry that deletes a row that it does not have. Its log keeps it until it is compacted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The database tier of a central host in Raft mode, in startup order: three database members, then ovn-northd."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

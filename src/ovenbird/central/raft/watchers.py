@@ -1,7 +1,5 @@
 """Observes a running member's join, disk and membership, for `plan.raft.running`. This module changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """`ovenbird cert list|renew|rotate-ca|encrypt`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

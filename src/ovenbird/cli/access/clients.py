@@ -1,7 +1,5 @@
 """`ovenbird client add|list|show|set|renew|confirm|remove`."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """`ovenbird login` and `ovenbird context`: remote access from a machine that is not part of the cluster."""
 
-from __future__ import annotations
-
 import re
 import sys
 import time

@@ -1,7 +1,5 @@
 """`ovenbird access add|list|remove`."""
 
-from __future__ import annotations
-
 import time
 
 import click

@@ -1,7 +1,5 @@
 """`ovenbird backup create|list|verify|restore`: they work on a central host's local databases and files."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The part of `ovenbird backup restore` that concerns other systems: their NB rows and their clients."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What the commands that convert databases share: starting an operation that restarts the API, and `--accept-risk`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any

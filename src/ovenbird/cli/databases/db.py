@@ -1,7 +1,5 @@
 """`ovenbird db members|restart|move-leader|convert`, and the group for the other database commands."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

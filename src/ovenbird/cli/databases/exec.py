@@ -1,7 +1,5 @@
 """`ovenbird db exec`: runs OVN's own tools with the options for connecting to this cluster's databases."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ovenbird db lost` and `ovenbird db acknowledge`: acknowledged changes that a database has lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`ovenbird db recover`: rebuilds the databases from this host's copies after a permanent loss of quorum."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

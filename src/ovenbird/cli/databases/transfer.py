@@ -1,7 +1,5 @@
 """`ovenbird db import` and `ovenbird db export`: they work on a central host's local databases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`ovenbird bundle`."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -4,8 +4,6 @@ Each part has a time limit and a size limit. A part that cannot be collected is 
 the command.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """`ovenbird check connectivity`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import IO, Any
 

@@ -1,7 +1,5 @@
 """`ovenbird trace`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

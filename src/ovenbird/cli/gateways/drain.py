@@ -1,7 +1,5 @@
 """The verdict of `ovenbird gateway drain`: whether the host is safe to switch off."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from typing import Any

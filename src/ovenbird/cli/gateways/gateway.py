@@ -1,7 +1,5 @@
 """`ovenbird gateway list|drain|undrain|move|rebalance|history`."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping

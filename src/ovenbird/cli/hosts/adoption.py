@@ -1,7 +1,5 @@
 """The option --adopt of `init` and `join`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence

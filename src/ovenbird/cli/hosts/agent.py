@@ -1,7 +1,5 @@
 """`ovenbird agent`: runs this host's agent in the foreground until it is stopped."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """`ovenbird host fencing`."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

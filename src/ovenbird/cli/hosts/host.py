@@ -1,7 +1,5 @@
 """`ovenbird host list|add|remove|replace|reset|witness|fencing|uninstall`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """`ovenbird init` and `ovenbird join`."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The preflight checks of `init`, `join` and `host witness`: which findings are blockers and which are warnings."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`ovenbird host replace`, and the output that it shares with `ovenbird host remove`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

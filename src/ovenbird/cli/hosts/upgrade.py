@@ -1,7 +1,5 @@
 """`ovenbird upgrade plan|status|host`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

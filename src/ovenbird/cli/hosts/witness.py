@@ -1,7 +1,5 @@
 """`ovenbird host witness`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`ovenbird ipsec enable|disable`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`ovenbird apply` and `ovenbird plan`."""
 
-from __future__ import annotations
-
 import click
 
 from ovenbird.cli.objects.manifests import FilesCommand, documents, files_option

@@ -1,7 +1,5 @@
 """`ovenbird delete`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

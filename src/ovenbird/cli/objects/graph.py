@@ -1,7 +1,5 @@
 """`ovenbird graph`: draws the declared topology with each router's active gateway."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads the manifests given with `-f` from files, directories and stdin. Parsing is left to the API."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path

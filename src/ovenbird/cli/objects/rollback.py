@@ -1,7 +1,5 @@
 """`ovenbird rollback`."""
 
-from __future__ import annotations
-
 import click
 
 from ovenbird.cli.objects.apply import APPLY_TIMEOUT_S

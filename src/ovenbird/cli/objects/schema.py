@@ -1,7 +1,5 @@
 """`ovenbird schema`."""
 
-from __future__ import annotations
-
 import json
 
 import click

@@ -1,7 +1,5 @@
 """The API clients that commands use."""
 
-from __future__ import annotations
-
 import os
 import time
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """Serves commands from the API responses recorded in a support bundle: `ovenbird --bundle FILE status`."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Names the clients that need new files or a restart, after the commands that cause this."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any

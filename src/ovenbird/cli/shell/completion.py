@@ -3,8 +3,6 @@
 This runs on every press of Tab, so it must never print, fail or block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 from collections.abc import Callable, Iterable

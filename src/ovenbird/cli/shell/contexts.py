@@ -3,8 +3,6 @@
 A context updates itself: every response shows whether the central hosts or the CA have changed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

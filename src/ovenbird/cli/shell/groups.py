@@ -1,7 +1,5 @@
 """The behavior that command groups share: old names, suggestions for typos, and checks of the global options."""
 
-from __future__ import annotations
-
 import inspect
 
 import click

@@ -3,8 +3,6 @@
 This module does not import the model, so that it loads quickly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """`ovenbird operation list|wait|abort`, and the progress display of every command that starts an operation."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Options and parameter types that many commands share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -5,8 +5,6 @@ read only one stream. All human-readable output passes through `emit` or `say`, 
 module must never import yaml or rich at the top level, because `ovenbird --help` imports it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -4,8 +4,6 @@ The order is `--server`, `--lab`, `--context`, this host's API, the current cont
 case is announced on stderr, so that nobody mistakes a lab for another cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache

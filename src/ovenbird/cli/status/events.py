@@ -1,7 +1,5 @@
 """`ovenbird events`."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

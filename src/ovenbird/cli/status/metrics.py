@@ -1,7 +1,5 @@
 """`ovenbird metrics`."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`ovenbird pause` and `ovenbird resume`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """`ovenbird wait`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any

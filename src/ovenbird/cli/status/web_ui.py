@@ -1,7 +1,5 @@
 """`ovenbird ui`."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fetches and formats workloads: their host, addresses and state."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

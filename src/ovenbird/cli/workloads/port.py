@@ -1,7 +1,5 @@
 """`ovenbird port attach|detach|list|exec|shell`."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import time

@@ -5,8 +5,6 @@ not use the connection for large transactions (`bulk_operations` of `Client`), a
 module makes no decisions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ It executes the decisions of `plan.election.leadership`. All NB writes go throug
 transaction is fenced, and every confirmed transaction proves that this leader is working.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

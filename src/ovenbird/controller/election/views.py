@@ -1,7 +1,5 @@
 """What a controller candidate observes: the databases, and its reconciler's progress."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from types import TracebackType

@@ -4,8 +4,6 @@ Agents report these values at different times after a gateway change. Only the a
 changes that agents no longer report are left as they are. This task never delays other work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

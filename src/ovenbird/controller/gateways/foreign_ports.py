@@ -1,7 +1,5 @@
 """The foreign gateway ports whose lists Ovenbird manages or has yet to restore, and their preferred gateways."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress

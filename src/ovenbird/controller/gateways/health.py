@@ -1,7 +1,5 @@
 """Explains why gateways are unhealthy, from the host reports and the last placement decision."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 

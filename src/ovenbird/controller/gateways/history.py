@@ -5,8 +5,6 @@ the local SB replica changes, before any decision is based on it. A change that 
 is recorded when the next one starts. Failed writes are retried and never delay other work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ routers. The moves are predicted with the controller's own decision logic. Concu
 operators cannot drain the last two gateways at the same time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

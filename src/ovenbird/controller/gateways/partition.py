@@ -1,7 +1,5 @@
 """The rows in NB that keep BFD running between partitioned gateways (`ovenbird.plan.gateways.health.partition`)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import combinations
 from typing import Any

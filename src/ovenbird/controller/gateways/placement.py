@@ -4,8 +4,6 @@ Traffic follows the priority order in NB, so a newly elected controller always s
 preferred gateway is stored with it (docs/adr/0004-gateway-intent.md).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace

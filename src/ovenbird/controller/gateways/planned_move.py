@@ -14,8 +14,6 @@ automatically after a few seconds. The controller therefore keeps withdrawing th
 withdrawal renews the pause. A host that cannot pause never blocks a move.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

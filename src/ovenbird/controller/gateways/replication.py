@@ -4,8 +4,6 @@ The controller's loop never waits here, so failovers go on meanwhile. A move who
 fails or takes too long, goes ahead.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 

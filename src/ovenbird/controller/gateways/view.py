@@ -4,8 +4,6 @@ Every central host has this view, so each can answer API requests. It makes no d
 Ovenbird database cannot provide right now is unknown; earlier values are never reused.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection, Mapping

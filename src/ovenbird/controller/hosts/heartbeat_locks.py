@@ -4,8 +4,6 @@ It queues for the lock that each such agent holds on the leader. As long as it h
 it gets a lock, it passes it on at once, so that the other central hosts learn the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A token is bound to the first key that uses it. Until it expires, that key may repeat an interrupted join.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from dataclasses import asdict, replace

@@ -5,8 +5,6 @@ it. So only the holder of the key that joined, or of one of its successors, can 
 can safely fail at any point.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """What the removal or replacement of a host deletes and keeps."""
 
-from __future__ import annotations
-
 import time
 
 from ovenbird.controller.hosts import joins

@@ -6,8 +6,6 @@ keys that it finds, but deletes rows that NB lacks, so it is locked out until NB
 with the connection, so an interrupted restore cannot leave ovn-northd inactive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -3,8 +3,6 @@
 The index always reflects complete transactions. This module must never write; see `Leadership.commit`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 It reads from any member, so that it keeps working without a leader. This module must never write.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 Subscribers are called in the order of subscription, before the next change is processed. It must never write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 It must never write, nor block the event loop for longer than one slice.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from itertools import batched

@@ -1,7 +1,5 @@
 """Cleans up after hosts that have joined, changed their name or been removed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

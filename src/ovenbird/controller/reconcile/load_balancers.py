@@ -4,8 +4,6 @@
 written here only while no such process can report. `unreachable_targets.py` handles hosts that still can.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ The active controller gives a UUID to each installation that lacks one, and sign
 host probes the addresses of removed central hosts, because one that runs an older version keeps running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

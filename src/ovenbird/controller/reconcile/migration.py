@@ -4,8 +4,6 @@ OVN leaves the first host as the port's main chassis. Distributed floating IPs, 
 load balancers work only on that one.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping
 

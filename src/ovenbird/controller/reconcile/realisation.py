@@ -5,8 +5,6 @@ callers share one increment, because each makes ovn-northd recompute everything.
 deadline, nor report a chassis as dead without evidence (`ovenbird.plan.status.realised`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence

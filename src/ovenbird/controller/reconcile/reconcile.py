@@ -6,8 +6,6 @@ proportional to the change. A slow background audit compares everything in slice
 event. The reconciler must write only through `Leadership.commit`, and must never let one object block others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

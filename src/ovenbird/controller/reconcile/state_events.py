@@ -5,8 +5,6 @@ with the last logged state (`plan.status.events`), and writes the events and the
 `controller.gateways.history` logs changes of active gateways. This task must never block anything else.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

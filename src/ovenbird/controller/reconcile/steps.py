@@ -3,8 +3,6 @@
 It must never reorder or add steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

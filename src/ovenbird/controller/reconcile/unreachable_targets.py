@@ -3,8 +3,6 @@
 An exclusion is a part of a load balancer's rows in NB, so the reconciler is its only writer (ADR 0056).
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

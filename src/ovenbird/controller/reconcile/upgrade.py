@@ -5,8 +5,6 @@ rows of the Ovenbird database, and advances the hosts through the stages that re
 (`plan.operations.rbac`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

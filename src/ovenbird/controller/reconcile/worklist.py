@@ -1,7 +1,5 @@
 """Tracks what has changed since the reconciler's last iteration. It makes no decisions and never waits."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Findings that only the active controller has. The other central hosts read them from its host report."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ovenbird.controller.store.problems import ObjectProblem

@@ -4,8 +4,6 @@ The cluster has one request at a time, because two hosts that restart together c
 it makes no progress, so that a host that was down does not execute it a day later.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass

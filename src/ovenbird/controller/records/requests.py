@@ -1,7 +1,5 @@
 """Lets each host receive only what concerns it: its own requests, and the hosts that it must know (ADR 0044)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Collection

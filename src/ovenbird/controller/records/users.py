@@ -1,7 +1,5 @@
 """Remote access for users: one row per user, with the hash of the login token's secret."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from ovenbird.controller.store.event_log import ChangeSummary

@@ -6,8 +6,6 @@ always the Object rows with the batches overlaid, so unpacking does not change i
 batch is left, or by unpacking one. A batch is immutable. This module neither writes nor waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import Enum

@@ -5,8 +5,6 @@ request handler sets `current_requester`. The active controller logs system even
 `controller.gateways.history`). The two classes of events have separate retention limits.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextvars import ContextVar

@@ -4,8 +4,6 @@
 should be active; the epoch decides which one can write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -9,8 +9,6 @@ Central hosts replicate only the size of each row, and read the content on deman
 never stored: only Host objects have any, and those are not rolled back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import zlib

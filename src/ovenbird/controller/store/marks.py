@@ -4,8 +4,6 @@ Callers read `DeclaredState.marks` and never learn the place. Each write deletes
 into the right one, so writers that disagree about the place during an upgrade lose nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 

@@ -4,8 +4,6 @@ This module must never decide what counts as a problem. The reconciler records t
 and the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ Every proposal states its preconditions as `wait` operations, and provides a che
 never have more preconditions than it needs: for example, an attachment does not force an apply to retry.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ Each row can be parsed on its own. An unreadable row is an error of that row onl
 from being read.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

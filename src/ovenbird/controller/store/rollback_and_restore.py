@@ -3,8 +3,6 @@
 The earlier state passes the same admission as an apply. This module neither waits nor sends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -3,8 +3,6 @@
 It must never write or wait. The store's pump task feeds it one complete change set at a time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace

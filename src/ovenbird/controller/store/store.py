@@ -4,8 +4,6 @@ Reads are served from a local replica. `controller.store.writer` writes each cha
 size. This module must never write to NB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -5,8 +5,6 @@ Unpacking is one transaction that requires the batch to exist and deletes it, wi
 therefore happens exactly once, even if several writers or a deposed controller try.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Protocol, TypeVar

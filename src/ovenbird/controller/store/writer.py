@@ -13,8 +13,6 @@ just confirmed. The state therefore catches up with the server before such a res
 The writer must never retry without checking the outcome, nor report a success that it has not seen confirmed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 It follows SB incrementally and rebuilds only the hosts whose inputs changed, so reads are cheap. It never writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Inspects, backs up and stops an OVN that was set up by hand. Open vSwitch keeps running and forwarding."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -4,8 +4,6 @@
 is interrupted, even by a power loss, running the command again continues, and the rollback script undoes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ Like the other daemons, BIRD is adopted and left running, so an agent restart in
 not choose routes; BIRD reads them from the kernel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import grp
 import logging

@@ -6,8 +6,6 @@ and is routed by a dedicated table (`ovenbird.plan.bgp.routes`). Workloads must 
 through it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ in a thread, because the kernel blocks them while it reconfigures any interface.
 stay in order and never wait for a stalled disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

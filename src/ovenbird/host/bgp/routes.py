@@ -5,8 +5,6 @@ survive an agent restart: none is removed just because the state is not known ye
 still send to the previous gateway. While all gateways are isolated, each advertises what it will serve afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

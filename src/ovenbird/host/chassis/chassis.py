@@ -5,8 +5,6 @@ addresses, and ovn-controller once ovs-vswitchd has settled and an SB member res
 reconciled: any drift, including a lost conf.db, is detected through the OVSDB monitor, repaired and logged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """Checks what no other task of a chassis would notice: flows, drops, harmful settings, and a compute host's uplinks."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

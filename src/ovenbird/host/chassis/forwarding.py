@@ -11,8 +11,6 @@
 An observation is decided at once, without I/O, so a slow writer delays no other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

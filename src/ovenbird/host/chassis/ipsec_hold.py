@@ -1,7 +1,5 @@
 """What the start of a chassis waits for if its tunnels are encrypted."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ovenbird.model.cluster import IpsecStage

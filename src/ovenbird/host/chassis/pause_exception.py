@@ -3,8 +3,6 @@
 Such a host can receive neither `ovenbird resume` nor an SSH connection, so nobody else could repair it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

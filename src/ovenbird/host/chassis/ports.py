@@ -1,7 +1,5 @@
 """The ports of a host's Open vSwitch: those that it has, and those that workloads have asked for."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from ovenbird.host.switch.database import localnet_ports, view_of, workload_interfaces

@@ -13,8 +13,6 @@ If there are other gateways, `flow-restore-wait` is set again as soon as ovs-vsw
 ignores it, but one that its monitor restarts is held too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

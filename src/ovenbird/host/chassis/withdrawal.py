@@ -1,7 +1,5 @@
 """Stops a host from forwarding for its cluster. Open vSwitch keeps running: the host's own address may depend on it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The conntrack table of the kernel datapath, through ctnetlink. ovs-vswitchd is not involved."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Flushes this host's conntrack entries of removed NAT rules, ports and UDP targets (ADR 0032)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Applies changed ACLs to the connections of this host's ports that send only replies (ADR 0032)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Reads and changes a chassis' conntrack table with either datapath, and paces the passes over it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The conntrack table of the userspace datapath: read as text from ovs-vswitchd, and changed with OpenFlow messages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 

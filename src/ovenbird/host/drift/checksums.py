@@ -3,8 +3,6 @@
 Such a guest answers pings and health checks, but its peers drop its TCP and UDP packets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

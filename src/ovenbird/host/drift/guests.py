@@ -4,8 +4,6 @@ A guest that disappears with the bridge is added again. One that was removed on 
 purpose, so it is reported for as long as its interface stays up.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

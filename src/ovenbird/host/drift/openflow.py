@@ -1,7 +1,5 @@
 """Finds OpenFlow state that another program has changed. Neither ovn-controller nor ovs-vswitchd would correct it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -5,8 +5,6 @@ their inbound traffic. The bridges of that uplink therefore stop learning for as
 what is not addressed to it, so this needs no list of MAC addresses, and no agent when one of them moves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import closing, suppress

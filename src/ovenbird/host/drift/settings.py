@@ -1,7 +1,5 @@
 """Watches all settings of the bridges that Ovenbird manages. The decisions are in `plan.chassis.settings`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

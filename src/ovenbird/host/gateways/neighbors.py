@@ -3,8 +3,6 @@
 It also restores the copy's bindings in SB after the outage. The decisions are in `plan.chassis.neighbors`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

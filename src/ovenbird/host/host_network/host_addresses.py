@@ -5,8 +5,6 @@ userspace datapath it also affects the interface with the host's cluster address
 is an uplink, and those in a separate tunnel network. Such an interface becomes a port only through an `AddressMove`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -6,8 +6,6 @@ when the manager drops a setting, as it does when it receives no DHCP replies. T
 and does not survive a reboot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

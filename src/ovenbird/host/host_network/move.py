@@ -3,8 +3,6 @@
 All state is in files, so a restarted agent continues where the last one stopped.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ A .network file that matches by `MACAddress=`, `Type=ether` or `Name=*` matches 
 on them and delete the host's address from its bridge.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable, Sequence

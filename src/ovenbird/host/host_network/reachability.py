@@ -1,7 +1,5 @@
 """Checks whether a host still reaches its peers through a link after its addresses moved there. Read-only."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 Neither depends on the agent or on Python. The watchdog runs the script unless the move is confirmed in time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import shlex

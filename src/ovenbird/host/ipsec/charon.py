@@ -1,7 +1,5 @@
 """Runs Ovenbird's own instance of charon, strongSwan's IKE daemon, and gives it commands."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Checks whether this host could encrypt its tunnels. It changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Keeps this chassis at the cluster's stage of encryption, and provided with keys for every peer."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

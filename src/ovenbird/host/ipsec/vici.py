@@ -3,8 +3,6 @@
 Debian's AppArmor profile confines swanctl(8) to the files and the socket of the distribution's own charon.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Reads and changes the kernel's IPsec policies and SAs. Every function raises `OvenbirdError`."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Collection, Iterator

@@ -5,8 +5,6 @@ neither when a TCP connection is established nor when it is closed, so each is l
 short one is never replicated. The userspace datapath has no events, so every `refresh` is a dump.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

@@ -3,8 +3,6 @@
 It never removes an entry of a port that is active here. Replicas stay in the table when their sender fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

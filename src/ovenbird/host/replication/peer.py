@@ -1,7 +1,5 @@
 """Sends the latest state of some ports to one other gateway, and tracks how much of it that gateway has."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping

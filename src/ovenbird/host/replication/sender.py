@@ -3,8 +3,6 @@
 A port goes to the target of a planned move, and with continuous replication also to its first standby.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """One gateway's view of the distributed gateway ports and of their conntrack entries."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 

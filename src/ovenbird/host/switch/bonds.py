@@ -5,8 +5,6 @@ everything else to the old member, so this module sends a frame from each MAC ad
 (`host.gateways.announcing.bonded_uplinks`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

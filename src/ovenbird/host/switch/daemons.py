@@ -1,7 +1,5 @@
 """The three daemons of a chassis host."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """Reads the Open vSwitch database, and turns the steps of `plan.chassis.switch` into one transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import lru_cache

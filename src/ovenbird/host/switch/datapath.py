@@ -5,8 +5,6 @@ a reboot undoes that, so changing the datapath at runtime would disconnect the h
 of a boot therefore stays, even if the configuration changes or the kernel module is loaded later.
 """
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

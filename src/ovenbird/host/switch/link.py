@@ -1,7 +1,5 @@
 """Prepares interfaces for the userspace datapath, which reads them through packet sockets, alongside the kernel."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

@@ -4,8 +4,6 @@ When flows change, such a datapath may modify a megaflow that overlaps the inten
 The stale megaflow can then keep its `drop` for as long as packets match it.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ovenbird.install.programs import version_in

@@ -5,8 +5,6 @@ then, it would delete every flow that the new SB lacks. While it stays disconnec
 restore inserts the ports before ovn-northd computes their logical flows, so the ports alone are not enough.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection
 

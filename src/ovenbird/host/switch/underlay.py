@@ -3,8 +3,6 @@
 `underlay.json` records it across reboots, in the format of earlier versions.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Mapping, Sequence

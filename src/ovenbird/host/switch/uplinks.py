@@ -1,7 +1,5 @@
 """Checks whether an uplink is usable: its link state, and its port in the provider bridge."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

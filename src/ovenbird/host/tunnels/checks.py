@@ -1,7 +1,5 @@
 """Probes a chassis' tunnels, continuously and on request. The decisions are in `plan.chassis.tunnels`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

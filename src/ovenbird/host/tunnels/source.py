@@ -3,8 +3,6 @@
 A peer accepts no other source. The route chooses another one while only some hosts have a tunnel address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Collection

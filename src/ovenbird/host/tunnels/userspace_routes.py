@@ -5,8 +5,6 @@ it. Without this, the first packet between two hosts is lost, and again after a 
 Entries that are set here (ovs-vswitchd(8), tnl/neigh/set) age and are updated like those that it learns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

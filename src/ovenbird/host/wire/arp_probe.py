@@ -11,8 +11,6 @@ sent from a router's address (`host/gateways/announcing/confirmation.py`), and p
 (`host/gateways/announcing/address_conflicts.py`).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Sends the probes that a `Prober` asks for on one interface, and hands it the replies."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Reads a bridge's OpenFlow state. It is polled, and starting ovs-ofctl would cost ten times as much."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 

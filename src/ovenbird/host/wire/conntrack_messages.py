@@ -1,7 +1,5 @@
 """Builds the OpenFlow 1.0 messages that flush, mark or create conntrack entries (Open vSwitch's nicira-ext.h)."""
 
-from __future__ import annotations
-
 import struct
 
 from ovenbird.host.wire import ip_packet

@@ -3,8 +3,6 @@
 Netlink headers are in host byte order, and values in network byte order. ADR 0037 says why no library is used.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -1,7 +1,5 @@
 """Builds the test frames of `ovenbird check connectivity`, and receives them and their replies."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable, Iterator, Mapping, Sequence

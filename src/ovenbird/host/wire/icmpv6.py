@@ -3,8 +3,6 @@
 It is used for announcements (`host/wire/icmpv6.py`) and next hop probes (`host/wire/arp_probe.py`).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from ipaddress import IPv6Address

@@ -1,7 +1,5 @@
 """Builds Ethernet frames with an IPv4 or IPv6 packet (RFC 791, RFC 8200), and computes the Internet checksum."""
 
-from __future__ import annotations
-
 import struct
 from functools import lru_cache
 from ipaddress import ip_address

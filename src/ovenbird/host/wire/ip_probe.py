@@ -1,7 +1,5 @@
 """The ICMP echo requests by which a gateway probes the outside from a router's address, and their replies."""
 
-from __future__ import annotations
-
 import math
 import socket
 import struct

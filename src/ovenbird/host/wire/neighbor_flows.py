@@ -5,8 +5,6 @@ an empty IPv6 packet, because `learn` (ovs-actions(7)) can copy its fields: the 
 neighbor's, and the destination address holds the tunnel keys of the router port.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 

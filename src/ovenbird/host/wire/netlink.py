@@ -1,7 +1,5 @@
 """The framing of messages and attributes that all netlink families share (netlink(7)). It is in host byte order."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 

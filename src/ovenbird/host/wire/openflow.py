@@ -4,8 +4,6 @@ It uses OpenFlow 1.0 with Open vSwitch's flow monitor extension (ovs-ofctl(8), `
 management socket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """A filtered packet socket (packet(7)) that also returns each frame's VLAN and age."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

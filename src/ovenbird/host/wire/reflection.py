@@ -1,7 +1,5 @@
 """The sockets that show whether a switch sends a host's broadcasts and multicasts back to it."""
 
-from __future__ import annotations
-
 from ovenbird.host.wire.packet_socket import (
     ACCEPT,
     BYTE,

@@ -6,8 +6,6 @@ answers with a `Result` once its switch has the entries. A new connection starts
 The destination of a live migration sends a `Round` with one port, and gets all its lines and then a `Result`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Beacons between gateways that share no layer 2 segment: ICMP echo requests through their BGP neighbors."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Probes use VNI 0, which OVN never assigns. A peer without the two probe flows dr
 receive one. Sizes refer to the outer IP packet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import struct

@@ -1,7 +1,5 @@
 """The frames by which hosts hear each other on a VLAN. No machine answers or interprets them."""
 
-from __future__ import annotations
-
 import struct
 
 from ovenbird.host.wire.packet_socket import (

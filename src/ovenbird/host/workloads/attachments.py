@@ -4,8 +4,6 @@ The rows are the desired state. The record on disk and the ownership tags in Ope
 Deleting a row removes only the resources of that row. Nothing is removed while the database is unreachable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -4,8 +4,6 @@ From OVN 24.09, ovn-controller sets them (`plan.northbound.zone_limits`). The ag
 missing, as it does during an upgrade, until NB has the newer schema and the controller has added the option.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -4,8 +4,6 @@ A packet is injected at the workload's own port and follows the path of its real
 machine is needed. The workload receives an unsolicited reply and drops it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -4,8 +4,6 @@ The monitor names each row, so a change of any other object sends this host noth
 untrusted text. They are parsed here, and a parse error affects only that port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Collection, Mapping

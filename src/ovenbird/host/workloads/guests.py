@@ -5,8 +5,6 @@ LXC provide only the interface name. Other OVN managers share br-int and set `if
 adding the port. Their interfaces are left alone, and a write here replaces only the value that was read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

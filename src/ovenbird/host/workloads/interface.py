@@ -3,8 +3,6 @@
 Attaching an interface that the host itself uses would disconnect the host, so that is refused with the reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator, Mapping

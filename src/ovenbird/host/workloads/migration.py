@@ -4,8 +4,6 @@ Without them, security groups drop the packets of connections that the guest has
 targets. The destination asks the source for the port's zone repeatedly, and for a last time when the guest has arrived.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@ Every step is idempotent: an agent restart changes nothing, and after a reboot e
 never unplugged to change its settings.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

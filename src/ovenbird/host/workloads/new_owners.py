@@ -1,7 +1,5 @@
 """Announces the addresses of this host's workloads when they come up, and tells them those of new load balancers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator
 from contextlib import suppress

@@ -5,8 +5,6 @@ probed, because there is no alternative to it. The active controller withdraws d
 (`plan.gateways.routes.ecmp`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Mapping

@@ -4,8 +4,6 @@ A resource is recorded before it is created, so a crash never leaves an untracke
 are known to be applied.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Executes the requests that a central host sends to this host."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import ABC, abstractmethod

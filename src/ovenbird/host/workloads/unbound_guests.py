@@ -4,8 +4,6 @@ This module reports only what the switch shows. The central hosts determine the 
 port's MAC address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

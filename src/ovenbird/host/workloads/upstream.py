@@ -4,8 +4,6 @@ Only distributed floating IPs depend on that uplink, and they do not fail over. 
 host of a large cluster probes the same router.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 This module does not know the declarable kinds. Rules that involve several fields belong in the specs.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """Parses rates and burst sizes that are written with a unit, such as 100Mbit. Prefixes are decimal."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 

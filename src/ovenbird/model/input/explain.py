@@ -3,8 +3,6 @@
 This code runs only on invalid input, so it may be slow. Pydantic's own wording must never reach the user.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import unicodedata

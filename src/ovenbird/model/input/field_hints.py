@@ -4,8 +4,6 @@ Users copy hints, so a suggestion is validated before it is made, and a value is
 field. Where a similar field has another meaning, the hint says so instead.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from fractions import Fraction

@@ -5,8 +5,6 @@ is left for validation to reject, and no rule produces an empty list or an empty
 objects are already canonical and never pass through this module.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum

@@ -1,7 +1,5 @@
 """Decodes files and detects look-alike characters, as editors and word processors leave them."""
 
-from __future__ import annotations
-
 import codecs
 import unicodedata
 

@@ -9,8 +9,6 @@ scalar are stripped, because no field needs them. JSON is accepted as YAML, and 
 documents. The result contains only dict, tuple, str, int, float, bool and None.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 This module must not import the declarable kinds, because commands that only print use it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Any

@@ -4,8 +4,6 @@ The file is the same on every host. It is validated before anything starts, and 
 their line numbers. This module never reads a file; callers pass the text.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass

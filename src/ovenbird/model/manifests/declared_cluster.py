@@ -3,8 +3,6 @@
 The objects are validated by the rules of the cluster file. This module adds no rules of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

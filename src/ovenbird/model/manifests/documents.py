@@ -4,8 +4,6 @@ A valid document takes one pass over the YAML and one validation. For invalid in
 of the file with its line. Rules that involve several objects are in `ovenbird.plan.admission.admit`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ document, including the spellings of `spellings.py`. Rules that JSON Schema cann
 only in the descriptions.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterable
 from typing import Any

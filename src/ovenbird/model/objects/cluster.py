@@ -3,8 +3,6 @@
 Each field is validated on its own. Rules that involve several fields are in `model.manifests.cluster_file`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Annotated, Any, Literal

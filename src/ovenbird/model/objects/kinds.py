@@ -6,8 +6,6 @@ document are reported at once, and the JSON Schema for editors is exported from 
 (references, overlaps, pools) are in `ovenbird.plan.admission.admit`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal, NamedTuple, Self
 

@@ -1,7 +1,5 @@
 """QoS settings (rate limits and DSCP marking) of a port, a floating IP or a router's gateway port."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Self
 
 from pydantic import ConfigDict, Field, ValidationInfo, field_validator, model_validator

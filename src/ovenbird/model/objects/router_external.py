@@ -1,7 +1,5 @@
 """The spec of a router's gateway port on an external network."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from pydantic import model_validator

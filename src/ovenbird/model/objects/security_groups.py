@@ -4,8 +4,6 @@ Rules only allow traffic; traffic that no rule of a port's groups allows is drop
 other groups, and `ovenbird.plan.northbound.security_groups` compiles the rules into ACLs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

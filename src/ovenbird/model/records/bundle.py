@@ -1,7 +1,5 @@
 """The request for hosts' logs that `ovenbird bundle` makes, and the encoding of the response."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from base64 import b85decode, b85encode

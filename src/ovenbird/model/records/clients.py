@@ -1,7 +1,5 @@
 """Clients: other systems, such as Neutron and Incus, that may connect to NB and SB. Each is stored in a mark."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

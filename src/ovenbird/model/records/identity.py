@@ -1,7 +1,5 @@
 """The identity of a cluster. Names repeat, so a cluster has a UUID, which is stored in `Cluster.marks`."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 

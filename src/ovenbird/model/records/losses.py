@@ -1,7 +1,5 @@
 """Losses of acknowledged changes, which stay in marks until an operator acknowledges them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

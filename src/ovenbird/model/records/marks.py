@@ -5,8 +5,6 @@ table `Record`, which hosts monitor by the column `reader`. While the schema or 
 `TABLES_SCHEMA`, they are in the map too. A key starts with a colon, except that a write ID has a host name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

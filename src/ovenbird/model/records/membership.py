@@ -4,8 +4,6 @@ An installation is what one `init` or `join` puts on a machine. Host names and a
 copied, so only the installation's UUID says whether a machine is the host that the cluster means.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ All records are in one mark, so that one compare-and-swap checks for conflicts a
 operation. Every host can read that key: a record must never contain a secret.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

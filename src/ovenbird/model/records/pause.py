@@ -1,7 +1,5 @@
 """The pause (maintenance mode), during which the controller and agents change nothing. Stored in `Cluster.marks`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A request exists only while a client waits for the results, which hosts return in their host reports.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The state of a host upgrade in a mark, in a format that central hosts of every version read."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The roles of users who access the API remotely."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

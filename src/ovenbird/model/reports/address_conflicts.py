@@ -1,7 +1,5 @@
 """A gateway's reports about external addresses, and the request to probe whether addresses are free."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Pings, TCP SYNs and UDP datagrams that hosts send on behalf of workloads, for `ovenbird check connectivity`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ or more fields, so a field never changes its name or meaning, and its default me
 when something has happened: counters and ages would turn every check into a database write.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 An age of None is unknown: such a host is neither reporting nor silent.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import TypeGuard
 

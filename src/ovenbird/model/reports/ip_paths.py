@@ -1,7 +1,5 @@
 """What a gateway's IP probes show about the path from an external network's routers to the outside and back."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """What a chassis reports about its encrypted tunnels, and about the checks before they are turned on."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

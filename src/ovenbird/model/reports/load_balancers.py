@@ -1,7 +1,5 @@
 """Value types for the targets of load balancers and the results of OVN's health checks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import bracketed

@@ -1,7 +1,5 @@
 """The packet loss that a gateway measures. None means that there are too few samples."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

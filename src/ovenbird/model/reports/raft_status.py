@@ -4,8 +4,6 @@ The output is meant for humans (ovsdb-server(8), "Cluster Commands"); this parse
 missing line is not an error and leaves its field empty, because a joining member reports little.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

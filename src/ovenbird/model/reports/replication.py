@@ -3,8 +3,6 @@
 Ports are named as logical router ports, because agents know only SB.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

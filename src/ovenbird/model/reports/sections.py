@@ -1,7 +1,5 @@
 """The sections of a host report about CPU pressure, tunnels, workloads, and what is changed or used up."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ The record names the CAs by fingerprint. The new key waits in a file on the exec
 it to all central hosts. The hosts' agents follow the mark `:authority` (`agent.access.certificates`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Lists the host certificates that agents report, and asks agents to renew them."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Collection, Mapping

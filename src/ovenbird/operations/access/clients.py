@@ -1,7 +1,5 @@
 """Adds, changes and removes clients (`ovenbird.model.records.clients`), and issues their certificates."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Sequence

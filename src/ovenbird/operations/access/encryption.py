@@ -3,8 +3,6 @@
 Hosts without keys follow the mark `:encryption` (`agent.access.encryption`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

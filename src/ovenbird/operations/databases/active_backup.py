@@ -3,8 +3,6 @@
 Only the active databases accept network connections, so the state of the replicas comes from host reports.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from dataclasses import replace

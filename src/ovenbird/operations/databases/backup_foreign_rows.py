@@ -4,8 +4,6 @@ Writing arbitrary NB rows takes the rights of root on a central host, and a larg
 order is SB, the declared objects, the foreign rows; each step leaves out what an interrupted attempt has done.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

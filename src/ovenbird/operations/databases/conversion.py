@@ -1,7 +1,5 @@
 """`ovenbird db convert`: converts the databases between Raft and active-backup (`plan.operations.conversion`)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each step can be repeated, and the archive's record (`central.databases.archives
 are new ones, because this host's other clients may have seen the lost entries, and then reject the cluster as stale.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -4,8 +4,6 @@ This parses the whole file, which would block the agent for seconds, so it runs 
 its standard input and prints the `LostChanges`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ Only a host's own agent can control its servers. The executor therefore posts a 
 (`operations.databases.worker`), which older agents understand too, and follows its progress.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ Members that no Host object accounts for are removed at once and without a recor
 must be possible while the Ovenbird database cannot be written.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection, Sequence

@@ -4,8 +4,6 @@ The quorum check is repeated before each step, because members may have failed s
 that would lose quorum is never started.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

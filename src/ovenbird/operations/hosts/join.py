@@ -1,7 +1,5 @@
 """Join tokens, and what a join has to do with the operations in progress."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -3,8 +3,6 @@
 Every agent restarts when the Host object is deleted, including the one that runs these steps.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The checks of a host's removal. They run before it starts, and again before each step that changes something."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ A host that is down is removed first, because a dead member plus one that is sti
 that is up is removed last, so that the cluster can tolerate a failure throughout.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import cast
 

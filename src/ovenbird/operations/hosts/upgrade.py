@@ -4,8 +4,6 @@ The boot ID and the previous drain state are in a mark of their own (`model.reco
 have not been upgraded yet read too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`ovenbird ipsec enable` and `disable`: moves the Cluster's `ipsec` through its stages (`plan.ipsec.stages`)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 

@@ -5,8 +5,6 @@ then has gateways probe the address (`api/objects/address_conflicts.py`) and ret
 the user specified is never probed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 Each check records its problems in `Findings` and changes nothing.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ovenbird.model.addresses import Subnet, format_address, parse_address

@@ -7,8 +7,6 @@ in one file, and an object can be deleted together with the objects that use it.
 They never modify the inventory that they are given. The caller stores the changes and then applies them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -8,8 +8,6 @@ generate the same one.
 This module does not validate anything; it receives only objects that have passed the checks.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

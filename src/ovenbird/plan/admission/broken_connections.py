@@ -4,8 +4,6 @@ A connection breaks if its server sees another source address, or if its packets
 that translates them. `plan.workloads.disruptions` has the changes that disconnect a workload altogether.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 

@@ -4,8 +4,6 @@ A rule lists the objects that together violate it, most likely cause first. The 
 first of these objects that the request changes. The rules themselves are in the other modules of this package.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Only external networks and VLAN networks reach the wire. Any other network may reuse a host's address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 The resulting configuration must also be valid as a cluster file. This module does not check networks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Cluster, Role

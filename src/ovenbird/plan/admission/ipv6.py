@@ -3,8 +3,6 @@
 Each check records its problems in `Findings` and changes nothing.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ovenbird.model.ipv6 import address6_to_int, derived_address6, is_assignable6, is_within, router_address6

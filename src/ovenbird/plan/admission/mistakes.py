@@ -1,7 +1,5 @@
 """Finds input that is valid but wider than its author meant: empty lists, and rules that YAML splits. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import reduce
 from typing import Any

@@ -4,8 +4,6 @@ Floating IPs and load balancers are checked in `load_balancers_and_floating_ips.
 router or one physical network are in `topology.py`. Each check records its problems in `Findings` and changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

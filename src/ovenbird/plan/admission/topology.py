@@ -3,8 +3,6 @@
 Each check records its problems in `Findings` and changes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Decides whether an interface can be an uplink. `init`, `join` and `apply` share this. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 

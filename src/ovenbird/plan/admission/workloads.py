@@ -4,8 +4,6 @@ The agent reconfigures the interface of a namespace workload. A machine behind a
 until the user changes them, so the user gets a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

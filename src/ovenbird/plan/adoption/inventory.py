@@ -4,8 +4,6 @@ The preview, the change and the rollback all come from `INVENTORY`. A setting th
 the agent or the controller writes needs a rule here; tests/daemons/chassis/test_adoption.py checks that.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace

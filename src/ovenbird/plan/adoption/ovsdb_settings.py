@@ -1,7 +1,5 @@
 """The settings of an OVSDB database as a flat map, and the ovs-vsctl(8) commands that assign them. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

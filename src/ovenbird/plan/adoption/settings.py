@@ -1,7 +1,5 @@
 """Derives a host's settings from the OVN that already runs on it, and finds what prevents its adoption. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """The settings that a new cluster takes from the backup of the lost one, because foreign rows depend on them. Pure."""
 
-from __future__ import annotations
-
 import shlex
 
 from ovenbird.model.errors import Problem

@@ -5,8 +5,6 @@ created since the backup stays. Rows of declared objects come from the controlle
 are restored here (docs/adr/0043-restoring-foreign-rows.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ The clock may be wrong, so backups are ordered and counted by their creation, no
 *slot*, which stands for an hour of operation: the clock can begin the next slot, but cannot skip any.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ ovn-northd derives everything else from NB. The rows keep their UUIDs, because o
 zones after its datapath's UUID, and selects the rows that it monitors by UUID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Mapping
 from operator import itemgetter
 from typing import Any

@@ -4,8 +4,6 @@ BIRD learns the gateway's routes from one kernel table, advertises them to its n
 route in the same table. It never touches another table, and advertises only our routes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

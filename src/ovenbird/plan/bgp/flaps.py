@@ -4,8 +4,6 @@ A link that is merely full drops a few BFD packets in a row now and then. The ro
 Times are monotonic.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 RETURN_S = 5.0

@@ -6,8 +6,6 @@ default route from upstream. Traffic from OVN uses only this table, and the host
 route.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Each check returns what contradicts the assumption, "" if it holds, and None if the host has no flows to tell by yet.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 

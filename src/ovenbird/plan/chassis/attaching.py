@@ -1,7 +1,5 @@
 """Checks by name and cluster configuration whether an interface may become a workload's port. Pure."""
 
-from __future__ import annotations
-
 import re
 
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, Host

@@ -1,7 +1,5 @@
 """Interprets what Linux and Open vSwitch say about bonds, and finds the MAC addresses that have left one. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """ovn-controller's settings in `Open_vSwitch.external_ids` (ovn-controller(8), "Configuration"). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ovenbird.model.addresses import derived_mac

@@ -5,8 +5,6 @@ after a fixed time, `ovn-ofctrl-wait-before-clear`, with whatever it has compute
 size. The agent therefore sets a long time for each start, and ends the wait when the download is complete.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

@@ -3,8 +3,6 @@
 A measurement with a bad result is not missing: other rules report it. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ is therefore the number of flows in each table, and the size of the flows that o
 before and after the requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """Guests in br-int: which port each claims, and whether OVN binds it to this host. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ Routes, nexthop objects, rules and neighbors are kept in ip(8)'s text format, wh
 every attribute, even ones unknown to this module; the JSON output omits some (`mtu lock`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ A host that wrongly believes that it was removed stops its routers and databases
 the cluster and an authenticated answer. Silence, a refused connection or a missing declaration is never enough.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum

@@ -4,8 +4,6 @@ The active gateway learns a router's neighbors, but the host of the workload nee
 Normally SB carries them from one to the other, so the gateway restores them there when SB is back.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Rate-limits a repeated event: it is reported immediately, then at growing intervals with a count. Pure."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, replace
 

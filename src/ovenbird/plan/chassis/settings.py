@@ -5,8 +5,6 @@ hypervisor's, so it is reported. A setting counts as changed if it differs from 
 started.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -10,8 +10,6 @@ It leaves working members only when its last BFD peer has failed (`plan.gateway_
 omits that peer, until the controller has removed it from the routers' groups in SB itself.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

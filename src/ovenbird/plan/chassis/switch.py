@@ -5,8 +5,6 @@ operator's settings, are never touched. A workload's port is removed only on exp
 may not know about it yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum

@@ -4,8 +4,6 @@ Time is counted in rounds of at least a second, so a host that is too busy to pr
 Sizes are those of the outer IP packet.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace

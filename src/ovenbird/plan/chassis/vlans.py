@@ -1,7 +1,5 @@
 """The steps that move VLAN networks from a provider bridge to their own (`host.chassis.vlans.bridges`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from fnmatch import fnmatch
 

@@ -1,7 +1,5 @@
 """Finds the addresses that have lost their port, whose NAT entries would serve the next port that gets them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any

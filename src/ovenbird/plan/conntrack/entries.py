@@ -1,7 +1,5 @@
 """Conntrack entries, and their text as `ovs-appctl dpctl/dump-conntrack` prints it. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field

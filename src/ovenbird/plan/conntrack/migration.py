@@ -1,7 +1,5 @@
 """Reads a live migration from a Port_Binding, and selects the conntrack entries that follow the guest. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

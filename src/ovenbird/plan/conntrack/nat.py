@@ -3,8 +3,6 @@
 What is in force is read from the logical flows in SB, which also reflect health checks and manual changes.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ The installed flows are the only authority: a request of each connection is trac
 `ofproto/trace-packet-out`, which sends nothing and changes no counter.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Estimates from a sample of a conntrack table who fills it, and how many SNAT ports are in use. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ A lineage has one span per term, so it stays small however large the database is
 are missing or not committed, so a member that lags, or an old report, can never look different.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from enum import Enum

@@ -4,8 +4,6 @@ Each promotion adds a row to the table `Term`, whose UUID is the term's random I
 revision and each other change advance the copy's *position*, so a copy has a lineage like that of a Raft member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

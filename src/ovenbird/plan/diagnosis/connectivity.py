@@ -1,7 +1,5 @@
 """Selects a few connectivity probes that cover all networks, hosts and types of address, and explains failures."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network

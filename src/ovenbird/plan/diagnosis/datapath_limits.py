@@ -1,7 +1,5 @@
 """Finds the declared objects that meet a limit of Open vSwitch or of its userspace datapath. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 

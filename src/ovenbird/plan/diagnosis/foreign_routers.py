@@ -7,8 +7,6 @@
 | foreign_router.unprobed | no ExternalNetwork names their upstream router, so only the carrier is checked |
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from ovenbird.model.problems import first_few

@@ -3,8 +3,6 @@
 The rules are listed in docs/how-to/inspect-ovn.md. Unknown state produces no finding.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

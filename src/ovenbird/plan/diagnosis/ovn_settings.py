@@ -1,7 +1,5 @@
 """Finds settings of newer OVN releases that switch off what Ovenbird relies on. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from shlex import quote
 

@@ -1,7 +1,5 @@
 """Warns about connections that a failover would break, or that a planned move may have broken. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 

@@ -29,8 +29,6 @@
 Unknown state produces no finding. Current failures do not belong here: see `ovenbird.plan.status.assessment`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field
 from enum import Enum

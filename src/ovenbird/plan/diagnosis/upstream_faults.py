@@ -3,8 +3,6 @@
 docs/reference/upstream-fixes.md lists them, with those that Ovenbird avoids.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ovenbird.model.problems import first_few

@@ -1,7 +1,5 @@
 """Warns about the failovers that need a controller (ADR 0049). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from ovenbird.plan.diagnosis.topology import Weakness, warning

@@ -1,7 +1,5 @@
 """Warns about what the failure of one zone would stop. Hosts without a zone count as independent. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 

@@ -9,8 +9,6 @@ gets a grace period. The takeover is a transaction that fails if the heartbeat h
 A controller that has sent no heartbeat in its own epoch must never be preempted, because older versions send none.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 MAX_TIMEOUT_DOUBLINGS = 3

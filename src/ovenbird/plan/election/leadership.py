@@ -13,8 +13,6 @@ A controller that hangs cannot resign, so the lock is stolen when its heartbeat 
 raises the one in `Cluster` above it. This module must never assume that one of the three mechanisms implies another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum

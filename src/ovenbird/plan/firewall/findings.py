@@ -1,7 +1,5 @@
 """Decides what a firewall would break on a host, and which commands prevent that."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """ufw and firewalld: the commands that open a port, and that give a bridge the rules of an interface."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass

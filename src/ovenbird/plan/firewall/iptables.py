@@ -1,7 +1,5 @@
 """Parses `iptables -S` and `ip6tables -S`: the rules of ufw, and of firewalld with its iptables backend."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

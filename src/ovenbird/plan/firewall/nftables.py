@@ -1,7 +1,5 @@
 """Parses `nft --json list table inet firewalld`; see libnftables-json(5)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Every port that Ovenbird and its daemons use between machines. docs/requirements.md has the same table."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum

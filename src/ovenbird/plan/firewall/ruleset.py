@@ -5,8 +5,6 @@ profiles and hand-written rules all end up there. A match that is not understood
 counts as blocked only if it is blocked either way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """Divides an uplink's budget of ARP and neighbor discovery frames (docs/reference/physical-network.md). Pure."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Chooses the tunnels' BFD timers under CPU pressure. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

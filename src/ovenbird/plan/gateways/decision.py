@@ -4,8 +4,6 @@ The controller reads a `Snapshot`, calls `decide`, and writes the resulting orde
 The neighboring modules are the steps of the decision.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

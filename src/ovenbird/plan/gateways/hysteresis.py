@@ -1,7 +1,5 @@
 """How long something must be healthy before it is used. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

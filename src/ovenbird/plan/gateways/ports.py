@@ -1,7 +1,5 @@
 """Lists the gateway ports that the controller places, declared and foreign, with what each of them needs. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """What a gateway port requires of its gateways, and the names of the measurements that show it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

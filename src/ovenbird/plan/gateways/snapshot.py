@@ -1,7 +1,5 @@
 """Everything that the placement decision reads, and what follows from it without any earlier state. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The values that the steps of the placement decision share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum

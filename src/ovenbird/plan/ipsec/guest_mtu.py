@@ -4,8 +4,6 @@ No host can read a guest's MTU. A guest with a larger one works until the tunnel
 then hang without an ICMP error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from ovenbird.model.errors import Problem

@@ -4,8 +4,6 @@ Either host of a pair starts a session if it has no current one. The kernel send
 so a second session is harmless. A member's keys are deleted only after others have replaced them.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

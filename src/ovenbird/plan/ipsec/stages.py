@@ -3,8 +3,6 @@
 Hosts in adjacent stages can exchange packets, so the cluster moves one stage at a time, once all hosts have followed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ovenbird.model.cluster import ESP_OVERHEAD_BYTES, IKE_PORT, Cluster, IpsecStage

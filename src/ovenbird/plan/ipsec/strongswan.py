@@ -1,7 +1,5 @@
 """The settings of strongSwan's IKE daemon, charon, and its connections (strongswan.conf(5), swanctl.conf(5)). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256

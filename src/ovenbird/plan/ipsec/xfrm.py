@@ -7,8 +7,6 @@ content while ovs-vswitchd restarts. The other is for Geneve that the host would
 addresses would leave a placeholder SA.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ again.
 Foreign routers may have no declared network, so their port is on a switch of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key

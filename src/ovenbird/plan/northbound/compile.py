@@ -18,8 +18,6 @@ A row belongs to the object that most often causes it to change, so that few obj
 rows that do not need them; rejecting such objects is the task of admission.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.objects.kinds import (

@@ -4,8 +4,6 @@ ovn-northd lets DHCP replies pass above all ACLs, and recognizes them only by th
 "Egress Table: to-lport ACLs").
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -10,8 +10,6 @@ group's set but are root rows (ROOT_CHILD_TABLES), so they are deleted explicitl
 other clients may also use (MEMBER_SETS).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

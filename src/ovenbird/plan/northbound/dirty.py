@@ -4,8 +4,6 @@ This module mirrors the inputs of `compile`. If you make the rows of one kind de
 here. `tests/core/northbound/test_dirty.py` compares the result with a full compilation to find omissions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from ovenbird.model.objects.kinds import (

@@ -9,8 +9,6 @@ them by little more than source port 53 (ovn-northd(8), "DNS Lookup"). Neither c
 - Other packets from port 53 are dropped when they enter the switch, if they cannot be responses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 from typing import Any

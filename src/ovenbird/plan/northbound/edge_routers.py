@@ -16,8 +16,6 @@ Each edge router is one ECMP route. Their number stays constant when gateways fa
 rehash the flows on each change and move unaffected connections (docs/adr/0008-gateway-routers.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import ip_network

@@ -1,7 +1,5 @@
 """Reads the addresses of other systems' ports in declared networks from NB. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 

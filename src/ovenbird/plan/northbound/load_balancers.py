@@ -8,8 +8,6 @@ An internal one is attached only to those switches. On the router, its address w
 network and be reachable from there.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

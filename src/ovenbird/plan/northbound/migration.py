@@ -5,8 +5,6 @@ arrived. Until then, the guest's packets would go to the gateway and get the rou
 with a reset, which is translated back and closes the connection. If they are dropped, they are sent again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from ovenbird.model.objects.kinds import Declared, Port

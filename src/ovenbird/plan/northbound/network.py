@@ -4,8 +4,6 @@ The router port and the SNAT rows belong to the network, not the router. Otherwi
 would be recompiled whenever one is added or removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 

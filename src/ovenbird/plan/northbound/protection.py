@@ -1,7 +1,5 @@
 """Rows that keep one workload from exhausting a host: control plane protection, and tracking for connection limits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

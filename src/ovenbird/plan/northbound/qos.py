@@ -4,8 +4,6 @@ Meters work with both the kernel and the userspace datapath. A port's `qos_max_r
 queues on the host's NIC. If several rules match a packet, only the one with the highest priority applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ovenbird.model.objects.kinds import Declared

@@ -1,7 +1,5 @@
 """Routing policies that keep each connection on one gateway port: the one that it entered by, or first left by."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from ovenbird.model.objects.kinds import (

@@ -5,8 +5,6 @@ gateway router, and ovn-northd would then skip the port with only a log message,
 port without any gateway is omitted, because every chassis would claim a router port that has no group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.ipv6 import PREFIX_LEN

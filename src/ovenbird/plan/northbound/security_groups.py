@@ -8,8 +8,6 @@ traffic that any of them allows.
 A group whose members are behind several routers also has a port group for each of them (`plan.objects.peers`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple

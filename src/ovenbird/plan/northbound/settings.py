@@ -4,8 +4,6 @@ The schema decides, so that a column of a future OVN is covered too. A plain col
 references to other rows may be an operator's, so they are kept, and named in the status.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 This module also defines the tables, child sets and references of Ovenbird's rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple, Protocol, TypeVar
 

@@ -5,8 +5,6 @@ the MAC address of the holder's port (ovn-nb(5), Logical_Switch_Port.type). If t
 frames for it do not follow the binding: OVN delivers them to all holders, and only the current one accepts them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

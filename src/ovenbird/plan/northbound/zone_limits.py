@@ -1,7 +1,5 @@
 """Compiles `max_connections` for releases of OVN that set the limits of conntrack zones themselves. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

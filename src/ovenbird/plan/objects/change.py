@@ -3,8 +3,6 @@
 This module makes no decisions; see `ovenbird.plan.admission.admit`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal

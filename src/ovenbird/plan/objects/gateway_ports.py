@@ -13,8 +13,6 @@ A gateway port is a distributed gateway port, which OVN moves when BFD detects a
 Its edge router is then an OVN gateway router, which is bound to one chassis and which only the controller moves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

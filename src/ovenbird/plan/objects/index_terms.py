@@ -3,8 +3,6 @@
 This module holds no state; see `ovenbird.plan.objects.inventory`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ovenbird.model.addresses import gateway_address, parse_address

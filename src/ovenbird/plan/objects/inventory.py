@@ -9,8 +9,6 @@ holds every claimant of an IP or MAC address, so conflicts are visible and the o
 module validates nothing; see `ovenbird.plan.admission.admit`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet

@@ -1,7 +1,5 @@
 """The IPv6 addresses of declared objects. They are derived from prefixes and MAC addresses, not allocated. Pure."""
 
-from __future__ import annotations
-
 from ovenbird.model.ipv6 import derived_address6
 from ovenbird.model.objects.kinds import Declared, ExternalNetwork, FloatingIP, LoadBalancer, Network, Port, Router
 from ovenbird.plan.objects.gateway_ports import (

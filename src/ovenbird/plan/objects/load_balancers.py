@@ -4,8 +4,6 @@ Each network with targets has one such address, which all load balancers share. 
 receives the responses itself, so it must be otherwise unused (ovn-nb(5), Load_Balancer.ip_port_mappings).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
 

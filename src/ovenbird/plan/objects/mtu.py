@@ -5,8 +5,6 @@ the smaller MTU, and routers answer packets that are still too large with ICMP "
 (`options:gateway_mtu`, ovn-nb(5)).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ have different names even if the router and the network have the same name, beca
 switch ports in one namespace (ovn-nb(5), Logical_Router_Port.name).
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from ovenbird.model.names import VLAN_SUFFIX

@@ -4,8 +4,6 @@ An address is unique only within a scope: behind one router, or in one network w
 identifies a member only if no other network has the same prefix, and if the member can send from it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network

@@ -3,8 +3,6 @@
 The agent applies these settings, and controllers compare them with the settings that the agent reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, fields
 from ipaddress import IPv4Network, IPv6Network

@@ -3,8 +3,6 @@
 Everything else is read-only for such a host. A host is identified by the name in its certificate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any

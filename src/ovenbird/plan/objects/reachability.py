@@ -3,8 +3,6 @@
 Floating IPs and load balancers depend on `router_between`. If there is no such router, admission explains why.
 """
 
-from __future__ import annotations
-
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects.kinds import (
     Declared,

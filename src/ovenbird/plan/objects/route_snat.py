@@ -1,7 +1,5 @@
 """Which gateway ports translate the prefix of a static route, and to which address. Pure."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 
 from ovenbird.model.objects.kinds import ExternalNetwork, Network, Route, Router, RouterExternal

@@ -7,8 +7,6 @@ Values are plain Python: str, int, bool or float. A UUID is a str, a set is a fr
 optional value may be None. The executor encodes them according to the server's schema.
 """
 
-from __future__ import annotations
-
 import hashlib
 import uuid
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """What security groups allow, and which changes widen it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from ipaddress import ip_network

@@ -4,8 +4,6 @@ ACLs filter by logical port, and the packets of a virtual IP use the port of its
 itself therefore filter nothing; they only decide which `from_groups` and `to_groups` match its address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.objects.kinds import Key, Network, Port

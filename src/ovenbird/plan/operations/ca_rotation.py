@@ -3,8 +3,6 @@
 Every host completes a phase before the next one starts, so any two hosts accept each other at all times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import IntEnum

@@ -3,8 +3,6 @@
 Everything conflicts unless it is listed here. `db recover` is local to one host and never consults the table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from ovenbird.model.errors import Refused

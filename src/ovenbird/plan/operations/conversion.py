@@ -5,8 +5,6 @@ consensus, and converts its files to the other service model. Finally, the other
 databases. Each step follows from the observed state, so a conversion can be interrupted or reversed without loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 

@@ -6,8 +6,6 @@ Raft member cannot change its address (ovsdb(7)). Each step follows from the obs
 interrupted without loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 

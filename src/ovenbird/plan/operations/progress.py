@@ -1,7 +1,5 @@
 """When an operation may start, how the result of a step changes its record, and when it counts as stuck. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any

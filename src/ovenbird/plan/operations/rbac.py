@@ -5,8 +5,6 @@ hosts switch to dedicated ports once all of them can reach those ports, and the 
 no central host uses them. Hosts that are not central are unaffected, whatever their version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Access

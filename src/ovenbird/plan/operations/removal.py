@@ -1,7 +1,5 @@
 """The stages of a host's removal, as stored in its operation. Pure."""
 
-from __future__ import annotations
-
 from ovenbird.model.records.operations import Kind, Operation
 
 # Keys in the checkpoint of a removal or replacement.

@@ -1,7 +1,5 @@
 """Which host may replace which, and which settings the successor inherits. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from ovenbird.model.cluster import Role

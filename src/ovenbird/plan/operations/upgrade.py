@@ -9,8 +9,6 @@ when the newer one converted a database. So the older ovn-northd keeps running u
 NB and SB are converted, and the newer ovn-northd starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

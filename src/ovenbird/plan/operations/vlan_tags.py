@@ -1,7 +1,5 @@
 """Finds the VLAN tags of other systems that an upgrade of ovn-northd would clear. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from ovenbird.model.errors import Problem

@@ -1,7 +1,5 @@
 """The Pacemaker resources as pcs(8) and crm(8) commands, for operators who configure them manually."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Generates corosync.conf(5): the transport, the nodes and the quorum settings."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Builds XML elements of Pacemaker's CIB and merges them with existing ones. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from xml.etree.ElementTree import Element, SubElement, fromstring, tostring

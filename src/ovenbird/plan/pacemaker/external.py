@@ -1,7 +1,5 @@
 """Checks that an externally managed Pacemaker meets the same requirements as one that Ovenbird sets up."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ device, because otherwise Pacemaker would wait forever for a host that it cannot
 operators are never modified. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from xml.etree.ElementTree import Element, fromstring

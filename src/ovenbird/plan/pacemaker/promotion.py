@@ -11,8 +11,6 @@ Three rules keep every acknowledged change on the host that is promoted.
 Time is counted in checks, so that a host that was frozen does not take the gap for evidence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 

@@ -3,8 +3,6 @@
 The record is one line, which the OCF agent also reads. `7 h1 h1 h2` means term 7, active host h1, successors h1 and h2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

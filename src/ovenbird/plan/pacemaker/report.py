@@ -1,7 +1,5 @@
 """Parses Pacemaker's status from the output of crm_mon(8)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

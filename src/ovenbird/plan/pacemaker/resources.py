@@ -4,8 +4,6 @@
 settings that operators have added to ours.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from xml.etree.ElementTree import Element, SubElement, tostring
 

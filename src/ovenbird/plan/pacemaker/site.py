@@ -4,8 +4,6 @@ Two partitioned hosts cannot decide which one stays active without a tiebreaker.
 hosts without a witness unless the risk is accepted. Fencing is configured separately by the operator.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ permission, and only after *every* other central host has confirmed more than on
 host that does not respond counts as unknown, not as empty.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

@@ -12,8 +12,6 @@ A member that joins or returns receives old entries, which the cluster has long 
 Nor does a single stall, in which a server did not run at all, such as the pause of a virtual machine.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

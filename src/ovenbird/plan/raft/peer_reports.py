@@ -4,8 +4,6 @@ A database server cannot know that its host lost the file, or that it was remove
 know which hosts should be central. These reports fill the gaps. A missing or stale report means unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Database

@@ -5,8 +5,6 @@ lost its files joins as a new member, and its old member stays in the Raft confi
 dead member never endangers the quorum. Removing a live one can, and is refused if too few would remain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum

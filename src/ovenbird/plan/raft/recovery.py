@@ -5,8 +5,6 @@ permanently lost, a database with a quorum of consistent members is never touche
 may be used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A member whose host would rejoin automatically must never be selected.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 

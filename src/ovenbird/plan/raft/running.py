@@ -4,8 +4,6 @@ Watchers observe one aspect each, at the pace that its cost allows. Nothing is r
 that is conclusive. `plan.raft.bootstrap` decides for a member that has no file, or has not started yet.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 

@@ -1,7 +1,5 @@
 """Tells a hung daemon from one that computes or waits for its disk, and from an observer that was late. Pure."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from enum import Enum

@@ -3,8 +3,6 @@
 `python -m tools.repair_reference` generates docs/reference/repairs.md from `RULES`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -4,8 +4,6 @@ An entry travels as a *line*: its text in a dump of Open vSwitch, without the pr
 as its zone, because zone numbers are local to a chassis.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet

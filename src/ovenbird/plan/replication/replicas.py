@@ -1,7 +1,5 @@
 """What the two ends of connection replication know about one gateway port's entries, as lines. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Generic, TypeVar
 

@@ -4,8 +4,6 @@ docs/reference/health.md lists the rules. Those for databases, hosts, gateways a
 package. A failed query alone never makes the status DOWN; `tests/core/status/test_health.py` checks this as a property.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds the cluster's latest backup and its latest off-site copy in the reports of the central hosts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

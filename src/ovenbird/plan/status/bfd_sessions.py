@@ -1,7 +1,5 @@
 """Determines which chassis need BFD sessions, and which chassis their peers see as down. Pure."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 
 from ovenbird.model.reports.heartbeat import MISSED_HEARTBEAT_S, is_reporting

@@ -1,7 +1,5 @@
 """Declares which findings explain which, so that the status shows a cause before its symptoms. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 

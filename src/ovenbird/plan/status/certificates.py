@@ -4,8 +4,6 @@ An agent renews its host's certificate when a third of the lifetime is left, whi
 operator is warned only after renewal has failed for a long time, and is given the command that fixes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Host

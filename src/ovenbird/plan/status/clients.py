@@ -9,8 +9,6 @@
 These make the status DEGRADED. Whatever does not keep a client from working yet is a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

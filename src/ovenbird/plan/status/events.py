@@ -5,8 +5,6 @@ exactly once, whichever controller is active, even if it happened while none was
 can be determined. A value that is currently unknown is not a change.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Joins a declared load balancer with the results of OVN's health checks and with its excluded targets. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 

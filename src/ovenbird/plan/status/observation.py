@@ -4,8 +4,6 @@ None always means that the query failed, and an adjacent `why` gives the reason.
 by False. Values that were observed earlier include their age.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum

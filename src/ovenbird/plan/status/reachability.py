@@ -1,7 +1,5 @@
 """Decides whether an unresponsive host is down, cut off from the management network, or lacks its agent. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting, is_silent

@@ -9,8 +9,6 @@ that ovn-controller is not running, or two independent signals agree: its agent 
 progress on a change that has been in SB for as long. Anything less is lagging.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum

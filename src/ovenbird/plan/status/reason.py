@@ -1,7 +1,5 @@
 """Findings, and the health status with its reasons: the values that the rules produce."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 

@@ -5,8 +5,6 @@ together. So a host counts as silent only if it has missed a whole timeout durin
 large cluster, a slow server needs longer than that to admit all hosts, so the timeout begins at the last return.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, replace
 

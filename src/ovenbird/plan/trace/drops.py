@@ -1,7 +1,5 @@
 """Explains, in terms of declared objects, why OVN's logical flows do not deliver a packet."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_address

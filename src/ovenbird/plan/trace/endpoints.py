@@ -4,8 +4,6 @@ The user names ports, floating IPs, load balancers or routers, or gives addresse
 has is external, unless it is routed to a workload. Ambiguous input is an error; this module never guesses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network

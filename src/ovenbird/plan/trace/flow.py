@@ -3,8 +3,6 @@
 This module detects why a packet cannot be sent at all. It does not determine what happens to a packet that is sent.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass

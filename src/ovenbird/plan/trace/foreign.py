@@ -1,7 +1,5 @@
 """Finds the ports, routers and external addresses of other systems in NB, and builds packets from and to them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address, ip_interface

@@ -3,8 +3,6 @@
 Each gap is closed by steps that stand for the missing tables, and by a packet to trace from the next port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Parses the output of ovn-trace(8) into the tables that a packet passed and the addresses that it had there."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

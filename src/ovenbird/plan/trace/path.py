@@ -3,8 +3,6 @@
 ovn-trace knows the logical tables but not whether the hosts that execute them are up. This module combines both.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

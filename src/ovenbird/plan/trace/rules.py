@@ -1,7 +1,5 @@
 """Maps the ACLs in a trace back to the declared rules of security groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ovenbird.model.objects.kinds import Network, Port, SecurityGroup

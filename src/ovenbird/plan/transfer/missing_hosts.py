@@ -1,7 +1,5 @@
 """Finds the chassis and physical networks that imported rows refer to but that this cluster lacks. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

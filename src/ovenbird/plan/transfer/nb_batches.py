@@ -4,8 +4,6 @@ A row that is not in a root table must arrive together with a reference to it. S
 port never exists without the ACLs of its port groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

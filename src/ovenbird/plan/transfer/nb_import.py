@@ -5,8 +5,6 @@ version of Ovenbird is imported too. Existing rows are never changed. Rows that 
 skipped, because this cluster's controller would treat them as its own and delete them.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

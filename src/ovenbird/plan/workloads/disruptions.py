@@ -3,8 +3,6 @@
 Changes that are meant to remove connectivity, such as deleting a security group rule or a floating IP, do not count.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 

@@ -4,8 +4,6 @@ The possible disruptions follow from the desired state alone, and are then check
 the inventory may be incomplete, a disruptive command is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 

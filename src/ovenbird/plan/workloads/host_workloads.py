@@ -1,7 +1,5 @@
 """Merges SB's port bindings, the attachments and the agent's report into the workloads of one host. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple

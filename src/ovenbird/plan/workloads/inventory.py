@@ -1,7 +1,5 @@
 """The inventory of workloads on each host, according to SB and the hosts' switches. Values only."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A workload keeps an ARP entry for up to a minute after the address has gone to a
 An IPv6 address is derived from its MAC address, so it has no such problem.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

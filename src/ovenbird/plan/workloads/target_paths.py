@@ -5,8 +5,6 @@ evidence here is what the other ends of those tunnels report: BFD, and the tunne
 missing heartbeat is no evidence. Times are from any monotonic clock.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from collections.abc import Set as AbstractSet

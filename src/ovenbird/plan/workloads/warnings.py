@@ -1,7 +1,5 @@
 """Warns about changes that running workloads do not follow as their operator expects. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ within a session. A detached daemon is alone in its session, so its own nice val
 sets the nice value of the session. It must not change a session that is shared with other processes.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator

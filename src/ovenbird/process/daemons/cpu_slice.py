@@ -3,8 +3,6 @@
 Outside the root CPU cgroup, only the weights of cgroups count. Inside it, nice values do.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from contextlib import suppress

@@ -6,8 +6,6 @@ by that pid's entry in /proc, because a pid file may name an unrelated process a
 run is decided in `supervisor.py`, not here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """Creates database files with ovsdb-tool(1)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

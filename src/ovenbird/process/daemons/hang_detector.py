@@ -4,8 +4,6 @@ A request stays pending until it is answered, so a delay of this process cannot 
 must never kill any process other than the one that it checked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

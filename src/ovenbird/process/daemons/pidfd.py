@@ -1,7 +1,5 @@
 """Daemons are watched and signalled through pidfds, which old kernels and some containers lack."""
 
-from __future__ import annotations
-
 import os
 
 from ovenbird.model.errors import UserError

@@ -1,7 +1,5 @@
 """Makes the repairs that `plan.repairs.policy` allows, and remembers them for its budgets and for the host report."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

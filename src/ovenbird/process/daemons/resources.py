@@ -1,7 +1,5 @@
 """The memory allocator and the limit of open files of daemons."""
 
-from __future__ import annotations
-
 import logging
 import os
 import resource

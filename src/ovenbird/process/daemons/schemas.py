@@ -1,7 +1,5 @@
 """The installed database schemas, and snapshots of a running database."""
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 from pathlib import Path

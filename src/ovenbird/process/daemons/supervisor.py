@@ -3,8 +3,6 @@
 Stopping the supervisor does not stop the daemon. Its hang detector kills a daemon that hangs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -5,8 +5,6 @@ unit files are installed with Ovenbird (`packaging/daemon.unit`) and run a scrip
 start. Restarts are still done by the supervisor. The agent's own unit enables this with an environment variable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

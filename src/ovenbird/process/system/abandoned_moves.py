@@ -3,8 +3,6 @@
 A move is not retried while its file exists, so a failing move does not keep disconnecting the host.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

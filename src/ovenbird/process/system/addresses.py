@@ -1,7 +1,5 @@
 """Asks the kernel which addresses this host has, and which others it reaches. Changes nothing."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

@@ -4,8 +4,6 @@ It has its own file, because older versions reject unknown keys in the cached cl
 change of that configuration restarts the agent.
 """
 
-from __future__ import annotations
-
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.identity import as_uuid
 from ovenbird.process.atomic_file import write_atomically

@@ -1,7 +1,5 @@
 """Measures whether this process and this machine get their CPU time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Reads an interface's DHCPv4 lease from the files of the host's DHCP client. Changes nothing."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

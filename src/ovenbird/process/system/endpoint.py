@@ -1,7 +1,5 @@
 """Checks that an address can be this host's tunnel endpoint, before it is declared. Changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

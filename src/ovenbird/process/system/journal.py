@@ -1,7 +1,5 @@
 """Writes log records to the systemd journal, as readable lines with their values as journal fields."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """The host's TLS credentials and other secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

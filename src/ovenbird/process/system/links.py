@@ -1,7 +1,5 @@
 """Reads the kernel's links and IP configuration. Changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Locates and reads this host's logs: the daemons' log files and the systemd journal."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ovenbird.model.layout import Layout

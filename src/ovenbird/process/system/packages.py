@@ -1,7 +1,5 @@
 """Detects whether dpkg(1) or rpm(8) has started to upgrade this host's packages and has not finished."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

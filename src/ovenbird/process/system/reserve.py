@@ -5,8 +5,6 @@ free space is not enough, because a write can come before the next check and mus
 never change the content or the size of the file.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 The kernel announces every change over netlink (group NFNLGRP_NFTABLES), so no process is started to poll the ruleset.
 """
 
-from __future__ import annotations
-
 import socket
 from types import TracebackType
 

@@ -4,8 +4,6 @@ There is one series of this host and one of the emulated machine. A new series r
 that its columns never come from different machines or days.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

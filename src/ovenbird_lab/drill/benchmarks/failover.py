@@ -3,8 +3,6 @@
 The measurements come from tests on whole machines (`scripts/test-hosts -k failover_times`), not from a drill.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from statistics import median
 from typing import Any

@@ -4,8 +4,6 @@ Each entry records its runs, date, machine, versions and seeds, so that one dril
 others keep their results. A failed run is never left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any

@@ -3,8 +3,6 @@
 A goal applies to the ICMP and UDP outage of the worst run; it is never reported as met if one run exceeded it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

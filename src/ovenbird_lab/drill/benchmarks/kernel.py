@@ -3,8 +3,6 @@
 The runs come from `scripts/test-kernel`. Stock OVN was not measured on that machine, so the table has no comparison.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

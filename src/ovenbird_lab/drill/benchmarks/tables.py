@@ -1,7 +1,5 @@
 """Markdown tables and notes of the benchmarks page."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 The measurements come from a test on whole machines (`scripts/test-hosts -k newer_debian`), not from a drill.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ The limits assume a lab's default timers (BFD 200 ms x 3, election timer 1 s) on
 for a passing run, not benchmark results; for those, see docs/reference/benchmarks.md.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Drills for gateways. Data only; see `ovenbird_lab.drill.catalogue.all`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

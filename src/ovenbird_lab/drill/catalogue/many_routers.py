@@ -1,7 +1,5 @@
 """Drills with many routers or busy gateways. Data only; see `drill.catalogue.all`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.script import (

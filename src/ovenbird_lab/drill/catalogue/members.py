@@ -4,8 +4,6 @@ In each drill, workloads see no outage and no acknowledged write is lost. At the
 central host and no dead member (`members-equal`).
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.control import CONTROL_PLANE, ELECTION_MS

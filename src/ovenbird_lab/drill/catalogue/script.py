@@ -1,7 +1,5 @@
 """The data types that define a drill: its requirements, its steps and its expectations. Pure values only."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum

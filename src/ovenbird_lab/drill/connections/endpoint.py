@@ -5,8 +5,6 @@ infer a translation from the client's packets, which would hide a missing conntr
 bytes of each line, so a connection has survived if the server that had it gets its token back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

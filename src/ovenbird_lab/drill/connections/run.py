@@ -1,7 +1,5 @@
 """Runs each gateway change with replication and without, and judges the counts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The lab of the connections drill: two gateways, and one dual-stack router with SNAT and load balancers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Starts the endpoints of a drill's connections in a lab, and gives them commands."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

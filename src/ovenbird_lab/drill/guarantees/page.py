@@ -1,7 +1,5 @@
 """Renders the page "What survives what" from the measured cells. Labs with equal results share a row. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

@@ -3,8 +3,6 @@
 A cell that is measured again keeps the failures of its earlier attempts.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

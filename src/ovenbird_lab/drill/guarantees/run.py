@@ -1,7 +1,5 @@
 """Measures the cells of one lab, with the streams of the other drills and the connections of `drill connections`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

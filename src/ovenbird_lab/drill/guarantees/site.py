@@ -1,7 +1,5 @@
 """Builds the testbed in a running lab, and brings about the table's conditions and events there."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import shlex

@@ -4,8 +4,6 @@ The expectations follow from one promise: if any gateway can carry a router's IP
 a result. Where OVN cannot keep the promise, a `Limit` gives the reason, and the cluster must have said so beforehand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -1,7 +1,5 @@
 """The hosts, routers and traffic of one lab of the table. Each router has every service that its uplink allows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any

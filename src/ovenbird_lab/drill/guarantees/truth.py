@@ -1,7 +1,5 @@
 """Compares the status with what has happened to the gateway, and with the traffic. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The expectations of a drill, as defined in the catalogue."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum

@@ -4,8 +4,6 @@ Missing evidence is not a pass: `unproven` returns the invariants for which a re
 invalid. This module must not read a clock or a file, or depend on which drill ran.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence

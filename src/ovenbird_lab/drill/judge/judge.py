@@ -4,8 +4,6 @@ Validity is checked first (`drill.judge.validity`); an invalid run yields no mea
 invariants are checked. This module must not read a clock or a file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from enum import Enum

@@ -12,8 +12,6 @@
 Pure functions of the record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from ovenbird_lab.drill.judge.expect import QUIET_MS, Effect, Expect

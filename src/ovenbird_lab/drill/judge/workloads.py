@@ -1,7 +1,5 @@
 """Judges what a run's traffic and writes experienced against what the cluster reported. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

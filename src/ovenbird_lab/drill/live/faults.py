@@ -4,8 +4,6 @@ They are routine operations: draining and undraining a gateway, and a graceful r
 fault must not be injected if `refusal` returns a reason.
 """
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import dataclass, field
 from typing import Any, Protocol

@@ -5,8 +5,6 @@ runner to close its stdin. A gateway that it cannot undrain stays recorded on di
 drill heal --live`. This module must not drain anything.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import select

@@ -4,8 +4,6 @@ It implements the part of the lab node interface that the load and the log watch
 measure in the same way. This module must not signal a process or change a file.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

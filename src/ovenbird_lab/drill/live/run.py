@@ -4,8 +4,6 @@ Before the fault is injected, the cluster must report healthy, every stream must
 check must pass. Nothing is declared or attached. This module only records; it does not evaluate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

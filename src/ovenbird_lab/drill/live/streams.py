@@ -4,8 +4,6 @@ Only ICMP echo requests are used, so no listener is needed and the workloads' ap
 does not send packets itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import AddressValueError, IPv4Address
 from typing import Any

@@ -4,8 +4,6 @@ All hosts of a lab share one machine. On a small or slow machine, a high packet 
 and agents then stall, and the drill measures the machine instead of the cluster.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ replies to those of other places. A probe that dies with its node is restarted w
 outage is measured. The load always stops: if the runner dies, the probes' stdin closes and they exit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

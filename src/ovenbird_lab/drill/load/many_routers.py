@@ -4,8 +4,6 @@ A router answers pings to its external address only on its active gateway, so a 
 The routers are declared for one run and must be removed however the run ends.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections import Counter

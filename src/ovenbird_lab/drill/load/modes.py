@@ -5,8 +5,6 @@ different address on the upstream host, because flows are spread over the gatewa
 `drill.record.streams` evaluates the result.
 """
 
-from __future__ import annotations
-
 import json
 
 from ovenbird.model.errors import Timeout

@@ -14,8 +14,6 @@ a killed probe is kept. It exits when its stdin closes, which happens when its p
 stdin sets a new "interval_ms".
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

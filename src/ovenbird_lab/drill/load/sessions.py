@@ -5,8 +5,6 @@ one behind a router without NAT, for which the upstream host gets a route. All o
 removed by `tear_down`. After a killed run they are removed with the testbed, except for the harmless route.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

@@ -6,8 +6,6 @@ reused or removed. An existing external network is reused, because two cannot sh
 not modify an object that it did not declare.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ the others, as a client would. A write without a response is never resent. This 
 evaluate.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -6,8 +6,6 @@ replies with no pause longer than `PAUSE_NS`, and an *overlap* is the intersecti
 not read a clock or a file.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """What the observers of a run saw of the databases, and when they could not see them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Generic, TypeVar
 

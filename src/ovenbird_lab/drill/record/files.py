@@ -1,7 +1,5 @@
 """Writes files safely in a run folder, which may be writable by other users or come from an untrusted source."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from pathlib import Path

@@ -5,8 +5,6 @@ computes the totals of a record, which are stored in totals.json and recomputed 
 that was dropped before saving leaves a gap in the write numbers. This module must not read a clock or a file.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping

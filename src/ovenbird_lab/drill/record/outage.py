@@ -5,8 +5,6 @@ subtracted, so a perfect run at a 5 ms interval has gaps of 5 ms and the results
 read a clock or a file.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_right
 from collections.abc import Sequence

@@ -16,8 +16,6 @@ Contents of a run folder:
     index.html             the report
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace

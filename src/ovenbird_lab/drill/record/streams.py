@@ -1,7 +1,5 @@
 """What the packet streams of a run show: the largest gaps, the affected flows and forbidden packets. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 

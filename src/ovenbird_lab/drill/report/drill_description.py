@@ -3,8 +3,6 @@
 Pure. The description must contain only values that the catalogue and the evaluation actually use.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ovenbird_lab.drill.catalogue.script import Count, Detector, Drill, Each, Heal, Hold, Inject, Ready, Return, Step

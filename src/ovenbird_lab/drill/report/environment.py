@@ -3,8 +3,6 @@
 A value that cannot be determined is "unknown"; this module never fails a run.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

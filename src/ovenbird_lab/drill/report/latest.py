@@ -1,7 +1,5 @@
 """Lists the latest runs in a reports directory for the web UI. Read-only."""
 
-from __future__ import annotations
-
 import shlex
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ The same plot is drawn for the whole run and for close-ups. Its size depends on 
 of packets. This module does not evaluate the run, and draws only what the record contains.
 """
 
-from __future__ import annotations
-
 import math
 
 from markupsafe import Markup

@@ -1,7 +1,5 @@
 """The lanes of a run's plot: streams, writes and role holders."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ The record is written first and read back immediately. If anything was lost, an 
 written. This module must not write outside the run folder; the evaluation rules are in `drill.judge`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

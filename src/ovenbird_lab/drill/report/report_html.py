@@ -5,8 +5,6 @@ measurements with their limits and the machine's noise, then the timeline. The l
 module does not evaluate the run and must not hide a violation.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from importlib.resources import files
 

@@ -3,8 +3,6 @@
 This module must not modify a folder.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass

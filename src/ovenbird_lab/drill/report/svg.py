@@ -4,8 +4,6 @@ All drawing goes through this module, so record data can never become markup. Ch
 are replaced. The output is deterministic.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

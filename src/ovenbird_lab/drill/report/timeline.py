@@ -4,8 +4,6 @@ A lane shows only what was observed; for example, it has no segment while there 
 a clock or a file, and does not evaluate the run.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

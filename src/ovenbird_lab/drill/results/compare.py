@@ -4,8 +4,6 @@ A ratio is given only if both sides were measured. A difference within the noise
 is meaningless on a busy machine. This module must not read a file.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A regenerated report must show the limits that applied at the time, not the curr
 runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any

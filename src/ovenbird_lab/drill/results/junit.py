@@ -4,8 +4,6 @@ A failed run becomes a failure and an invalid run becomes an error. An expected 
 retried, are marked as skipped with the reason. This module does not evaluate runs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from xml.etree import ElementTree

@@ -5,8 +5,6 @@ needs 20 runs; with fewer it would equal the worst run and is omitted. Invalid r
 measurements. This module must not read a clock or a file.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ The agents, and with them the controllers, are stopped. BFD uses the OVS default
 Nothing restarts a daemon that dies in the meantime; `end` starts the agents, which then start the daemons.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 import time

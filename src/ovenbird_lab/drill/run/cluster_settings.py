@@ -1,7 +1,5 @@
 """Changes the settings of a lab's cluster, which restarts its agents."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Ephemeral columns (RFC 7047 section 3.2) and `_version` are local to a server an
 replicated and must be equal when no write is in progress. This module must not write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

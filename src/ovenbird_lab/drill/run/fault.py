@@ -4,8 +4,6 @@ The mechanisms are in `lab.faults`, because any later lab command must be able t
 not inject a fault without a time limit.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import MISSING, dataclass, field, fields

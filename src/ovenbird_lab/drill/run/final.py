@@ -3,8 +3,6 @@
 Every query has a timeout, and a failed query is recorded as such. This module does not evaluate or change anything.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

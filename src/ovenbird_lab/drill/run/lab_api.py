@@ -3,8 +3,6 @@
 A power cycle changes the socket paths, so they are looked up on every call and must not be cached.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 These times are informational and must not affect any decision.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The runner only records; `judge` decides the outcome. No fault may remain howeve
 lab's state file with a time limit, and every run first heals the leftovers of earlier runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -4,8 +4,6 @@ Before the first fault, the testbed's router must be active on its preferred gat
 run: a failed step is recorded and the run continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -5,8 +5,6 @@ with a healthy cluster and the testbed as declared, and must leave nothing else 
 the testbed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -4,8 +4,6 @@ An invalid run is counted and retried a limited number of times. A run that cann
 cluster does not become healthy, is reported and does not stop the others. This module must not modify a run record.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

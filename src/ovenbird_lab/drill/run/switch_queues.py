@@ -6,8 +6,6 @@ namespace, and a drill must not change it for the whole machine. The sockets are
 duplicates of their descriptors (pidfd_getfd(2)). `drill.watch.machine` counts the remaining drops.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -12,8 +12,6 @@ A target that cannot be resolved, for example because there is no leader or no s
 inject a fault on an arbitrary node instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from random import Random
 from typing import Any

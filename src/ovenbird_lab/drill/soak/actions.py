@@ -1,7 +1,5 @@
 """What a step of a schedule can do, where, and with which impact. Data only; `faults` and `commands` carry it out."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Every bound is tens of seconds, so that a slow machine does not break it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

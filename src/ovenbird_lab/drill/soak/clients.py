@@ -3,8 +3,6 @@
 Each client stays with one host's API, so that a host which has split from the cluster keeps getting changes.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """Carries out the steps that break nothing, and measures what they cost with and without the agents."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

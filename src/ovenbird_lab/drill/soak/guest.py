@@ -1,7 +1,5 @@
 """A guest that is plugged into br-int as a hypervisor would, and that starts, stops and moves between hosts."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

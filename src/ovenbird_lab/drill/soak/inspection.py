@@ -1,7 +1,5 @@
 """Inspects the databases, logs and processes of a lab after a round, without Ovenbird's API."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Observes traffic, ARP replies and the status once a second, and passes the samples to the checks."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -4,8 +4,6 @@ It never asks the cluster. The rules are those of docs/explanation/failover.md: 
 gateway, and every other failover needs an active controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Flag, auto

@@ -3,8 +3,6 @@
 Nothing else is repaired. A cluster that needs more than this has not converged.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

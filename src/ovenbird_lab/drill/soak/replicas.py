@@ -1,7 +1,5 @@
 """Records which of the clients' changes each member of the Ovenbird database has received, by asking its server."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

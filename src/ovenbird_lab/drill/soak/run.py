@@ -1,7 +1,5 @@
 """Runs a soak test: builds its lab, runs rounds until the time is up or a check fails, and keeps the evidence."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

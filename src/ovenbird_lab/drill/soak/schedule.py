@@ -1,7 +1,5 @@
 """The schedule of a soak test, and its file, which can be edited and replayed. Pure."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

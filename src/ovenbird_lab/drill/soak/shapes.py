@@ -1,7 +1,5 @@
 """The clusters that the soak test runs on. Each has a spare machine for clones and replacements. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ovenbird.model.cluster import Role

@@ -1,7 +1,5 @@
 """The lab of a soak test, and what its operator has done to it. The steps, the monitor and the repair share it."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import dataclass, field, replace
 from pathlib import Path

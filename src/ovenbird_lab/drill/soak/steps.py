@@ -3,8 +3,6 @@
 Any command may be refused or killed. Whatever a step leaves unfinished, `repair` finishes after the round.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The operator's terminal: runs the real CLI on the hosts of a lab, and reads each host's API."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The timeline of a soak test, and the violations found so far. Threads share it."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

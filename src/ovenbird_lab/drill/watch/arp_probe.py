@@ -12,8 +12,6 @@ Whenever the responder for an address changes, it writes one JSON line to stdout
 {"mac", "port", "last_ns"}}}.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import json

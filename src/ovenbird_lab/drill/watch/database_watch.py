@@ -4,8 +4,6 @@ Each member is watched separately and the observations are merged (`MergedHistor
 change and a lagging member adds no false one. This observer must not write.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any

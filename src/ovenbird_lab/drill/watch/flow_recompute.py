@@ -6,8 +6,6 @@ whereas dedicated hosts would not wait for each other. The kernel counts both ti
 /proc/pid/schedstat), which distinguishes a busy machine from slow software. This observer must not signal any process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -4,8 +4,6 @@ Each log is read from its end at the start of the watch, whether or not its node
 signal anything.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

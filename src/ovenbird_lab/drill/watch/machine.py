@@ -1,7 +1,5 @@
 """Records what the machine itself did to a drill: steal time, and drops from full receive queues."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -5,8 +5,6 @@ The member is queried through its local Unix sockets, so a partition does not hi
 This observer must not write, or wait without a timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ They run in a thread with its own event loop, so that a busy runner does not del
 the runner. A failing observer adds an event to the timeline; it must not abort the run. Observers must not write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -3,8 +3,6 @@
 Computing the status costs CPU time on the central hosts, so no request is made during a normal failover.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -3,8 +3,6 @@
 This package must only affect resources that are listed in the lab's state file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ The agent is restarted with libfaketime (Debian package libfaketime) preloaded. 
 a real clock is set. This module must not change the machine's clock.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import time

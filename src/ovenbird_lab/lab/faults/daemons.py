@@ -3,8 +3,6 @@
 This module must only signal processes that it has identified by pid, start time and pid file on a lab node.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ The server is stopped, the file is backed up and modified, and the host's agent 
 modifies a file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import re

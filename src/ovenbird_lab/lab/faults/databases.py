@@ -1,7 +1,5 @@
 """Database maintenance that a drill can measure: leadership transfer, recovery, and backup and restore."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Healing must always clear the failpoint in the server.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

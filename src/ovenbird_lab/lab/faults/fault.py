@@ -5,8 +5,6 @@ keeper process can heal it. A fault without effect is an error, because a drill 
 only signal processes that they have identified by pid, start time and pid file on a lab node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """Drains and rebalances. They are not failures, but a drill can measure their impact on workloads."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

@@ -1,7 +1,5 @@
 """Faults that change a host: its central role, its address or its disk."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import suppress
 from dataclasses import dataclass, replace

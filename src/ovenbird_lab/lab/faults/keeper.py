@@ -5,8 +5,6 @@ first fault that needs it starts it. Its pid and start time are stored in the la
 active fault needs it. It must only act on faults that are recorded in the state file.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -4,8 +4,6 @@ They are applied in the lab's switch, outside the nodes, and so persist across a
 only load rules in a lab's namespaces.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import socket

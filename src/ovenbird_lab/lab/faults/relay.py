@@ -3,8 +3,6 @@
 Frames keep their order in each direction and must not be modified.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import random

@@ -1,7 +1,5 @@
 """A node that runs out of CPU time or of disk space."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

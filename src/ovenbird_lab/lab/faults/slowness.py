@@ -1,7 +1,5 @@
 """Faults that break nothing: a node's daemons get little CPU time, or its disk stalls."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import ClassVar

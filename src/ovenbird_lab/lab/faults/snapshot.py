@@ -3,8 +3,6 @@
 A snapshot has the directories in which OVN, Open vSwitch and Ovenbird keep their state. Logs are not included.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Freezes a whole host, like a virtual machine that is suspended or being migrated."""
 
-from __future__ import annotations
-
 import signal
 from dataclasses import dataclass
 from typing import ClassVar

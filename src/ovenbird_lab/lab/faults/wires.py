@@ -3,8 +3,6 @@
 This module must only change links in a lab's fabric namespace.
 """
 
-from __future__ import annotations
-
 import threading
 from dataclasses import dataclass
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """What `test_address_conflicts.py` shares with other tests."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """What `test_evidence.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import Site
 from tests.waiting import eventually_sync, exactly
 

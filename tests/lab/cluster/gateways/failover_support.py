@@ -1,7 +1,5 @@
 """What `test_failover.py` shares with other tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """What `test_gateway_health.py` shares with other tests."""
 
-from __future__ import annotations
-
 import re
 
 from tests.lab.cluster.site import Site

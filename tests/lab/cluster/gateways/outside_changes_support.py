@@ -1,7 +1,5 @@
 """What `test_outside_changes.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import OUTSIDE6, Site
 from tests.waiting import eventually_sync
 

@@ -1,7 +1,5 @@
 """External addresses that another machine or a second gateway answers for are detected, reported and not allocated."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A gateway announces a router's addresses immediately after a takeover, repeatedly, and only while it is active."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The status must not stay healthy during faults that no check measures or reports as bad."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """When a router's active gateway fails, traffic moves to the standby, which announces the addresses."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Planned moves and failback under traffic, as a workload experiences them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

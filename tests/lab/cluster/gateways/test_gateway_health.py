@@ -1,7 +1,5 @@
 """Gateway failures that BFD cannot see: the uplink, the next hop, or ovn-controller. Verified with real traffic."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -3,8 +3,6 @@
 The internal networks are dual stack, so IPv4 and IPv6 are tested together.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

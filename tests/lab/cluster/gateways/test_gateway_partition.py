@@ -1,7 +1,5 @@
 """When gateways lose each other, all peers, or the central hosts, exactly one answers for each router."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

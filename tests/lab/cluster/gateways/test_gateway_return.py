@@ -1,7 +1,5 @@
 """While no controller is active, a recovering gateway preempts as in stock OVN, and takes over other routers."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, OUTSIDE, R1, ROUTERS, Site, ping, quiet
 from tests.waiting import eventually_sync

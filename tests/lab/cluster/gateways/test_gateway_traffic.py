@@ -1,7 +1,5 @@
 """Traffic through a router's gateway: gateway selection on compute hosts, ARP replies, and NAT."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

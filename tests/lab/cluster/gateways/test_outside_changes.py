@@ -1,7 +1,5 @@
 """External machines are replaced or fail: upstream routers, servers and next hops. Verified with real traffic."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Each case is a row of the table in docs/explanation/databases-down.md.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import time

@@ -1,7 +1,5 @@
 """What `test_operations.py` shares with other tests."""
 
-from __future__ import annotations
-
 import signal
 
 from ovenbird_lab.lab.node import Node

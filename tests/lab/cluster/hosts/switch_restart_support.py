@@ -1,7 +1,5 @@
 """What `test_switch_restart.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import Site
 
 

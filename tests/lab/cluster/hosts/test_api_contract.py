@@ -1,7 +1,5 @@
 """The responses of a full cluster, which have fields that a lone central host leaves empty, match their schemas."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The central hosts: concurrent bootstrap, clients that switch members, ovn-northd failover, and a full disk."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

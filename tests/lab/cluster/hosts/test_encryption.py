@@ -1,7 +1,5 @@
 """The databases accept only TLS connections from the cluster's hosts."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import FULL, Site
 

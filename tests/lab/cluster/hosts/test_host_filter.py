@@ -1,7 +1,5 @@
 """A host's services must not be reachable past Open vSwitch, from the physical network or from its workloads."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Restarts, leadership transfers and upgrades complete although their command or an agent is killed halfway."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`ovenbird pause`: manual changes are kept, every host shows who paused and why, and the pause expires."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping
 from tests.lab.cluster.status.check_support import nbctl

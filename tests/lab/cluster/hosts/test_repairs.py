@@ -1,7 +1,5 @@
 """A hung daemon of any role is restarted. A slow one is not, and costs no traffic."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

@@ -1,7 +1,5 @@
 """During an orderly shutdown, a host hands over its routers and leaderships before it powers off."""
 
-from __future__ import annotations
-
 import json
 import time
 

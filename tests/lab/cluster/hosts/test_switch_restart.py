@@ -1,7 +1,5 @@
 """However a gateway's ovs-vswitchd is restarted, it gets no traffic before it has its flows."""
 
-from __future__ import annotations
-
 import signal
 import time
 

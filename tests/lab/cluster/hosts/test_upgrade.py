@@ -1,7 +1,5 @@
 """`ovenbird upgrade host` takes one host at a time out of service, and returns it after its reboot."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

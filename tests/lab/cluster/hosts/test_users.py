@@ -1,7 +1,5 @@
 """A user operates the cluster with only a login token, from a machine that is not a central host."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What `test_dns.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import OUTSIDE, Site
 
 BLUE = "{{kind: Network, name: blue, spec: {{cidr: 192.168.1.0/24, router: r1{}}}}}"

@@ -1,7 +1,5 @@
 """Internal DNS as seen by a workload's resolver: forward and reverse lookups, and external names."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Who gets responses from OVN's DNS responder, and what its exemption from security groups lets through."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A router with two external networks has a gateway for each, and packets leave through the right one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

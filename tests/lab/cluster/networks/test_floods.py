@@ -1,7 +1,5 @@
 """Broadcasts work up to the sizes at which `check` warns, and `status` reports their loss beyond those."""
 
-from __future__ import annotations
-
 import json
 import socket
 

@@ -1,7 +1,5 @@
 """Fragmented packets and security groups, in a network whose fragments are small."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Dual stack through gateways: addresses, routes, inbound and outbound traffic, announcements and failover."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

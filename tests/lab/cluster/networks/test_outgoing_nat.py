@@ -1,7 +1,5 @@
 """SNAT addresses that are chosen per network or per port."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

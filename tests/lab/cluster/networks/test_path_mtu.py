@@ -1,7 +1,5 @@
 """Path MTU discovery works through each kind of translation, or `check` says that it does not."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Provider networks: bridge mappings, VLAN tags and MTU. Verified with packet captures."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import (
     ADDRESS,

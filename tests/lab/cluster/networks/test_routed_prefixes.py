@@ -1,7 +1,5 @@
 """Prefixes behind workloads reach the external network, translated or not, in every gateway mode."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

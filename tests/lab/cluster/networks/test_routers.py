@@ -1,7 +1,5 @@
 """Routers in a full cluster: their gateways, the addresses seen externally, and traffic that needs no gateway."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Tunnels that drop everything, or only full-size packets: status and `check connectivity` name the hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """VLAN networks, and a router that needs no tunnel. Verified with packet captures."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """What `test_check.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import Site
 
 from ovenbird.model.cluster import Database

@@ -1,7 +1,5 @@
 """What `test_drills.py` shares with other tests."""
 
-from __future__ import annotations
-
 from tests.lab.cluster.site import Site
 
 

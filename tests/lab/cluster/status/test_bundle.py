@@ -1,7 +1,5 @@
 """`ovenbird bundle` on one host collects the logs of all hosts."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`ovenbird check` on a full cluster: no findings by default, and unsafe foreign NB rows are found and explained."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """`ovenbird check connectivity` sends real packets for every workload, explains drops, and leaves no state behind."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A drill fails when a stream is dead while status is HEALTHY. Its limit is shortened from 30 s, to save time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack
 from dataclasses import replace

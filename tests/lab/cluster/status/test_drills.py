@@ -1,7 +1,5 @@
 """Drills on a cluster that is in use: an invalid run, a killed runner, and refused drills."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """Prometheus monitors the cluster as in docs/how-to/monitoring.md: each fault raises its alerts, and no others."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -3,8 +3,6 @@
 Labs have no systemd, so tests/hosts/test_production_layout.py runs the repairs that need `systemctl`.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from dataclasses import dataclass, field

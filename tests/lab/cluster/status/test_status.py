@@ -1,7 +1,5 @@
 """What the CLI reports for a healthy, degraded and down cluster: health status, exit codes and the failing parts."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """No false alarm on a busy machine; scripts/test-steady shows the same for 15 minutes."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import FULL, Site
 from tests.lab.steady import samples

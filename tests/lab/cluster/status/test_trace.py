@@ -1,7 +1,5 @@
 """`ovenbird trace` predicts what happens to real packets, even when a host on the path is dead."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

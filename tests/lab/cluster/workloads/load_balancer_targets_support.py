@@ -1,7 +1,5 @@
 """What `test_load_balancer_targets.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

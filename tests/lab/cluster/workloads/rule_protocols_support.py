@@ -1,7 +1,5 @@
 """What `test_rule_protocols.py` shares with other tests."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

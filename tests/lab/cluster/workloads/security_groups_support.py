@@ -1,7 +1,5 @@
 """What `test_security_groups.py` shares with other tests."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Established flows follow changes of security groups, NAT and load balancer health."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Guests without an Attachment, plugged in as libvirt and Incus do it: at startup and during migration."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What OVN and Ovenbird exempt from security groups serves only its purpose."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

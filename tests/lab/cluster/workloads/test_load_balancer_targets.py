@@ -1,7 +1,5 @@
 """Load balancers, virtual IPs and security groups in combination, verified with real connections."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A guest's connections, and everything that depends on its host, follow it through a live migration."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -4,8 +4,6 @@ near n1, far n2   apps    192.168.40.0/24, fd40:1::/64    on r1
 other n2          others  192.168.41.0/24, fd41:1::/64    on r1
 """
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rate limits of ports, floating IPs and routers, measured by how much of a burst arrives, and DSCP marking."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """Rules for protocols other than TCP, UDP and ICMP, and groups that allow nothing, verified with real packets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Security groups, verified with real traffic across rule changes, restarts, migrations and failovers."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

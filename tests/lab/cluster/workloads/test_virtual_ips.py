@@ -1,7 +1,5 @@
 """A virtual IP that moves between two workloads stays reachable, even during a gateway failover."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

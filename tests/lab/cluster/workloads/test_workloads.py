@@ -1,7 +1,5 @@
 """Running commands in workloads and listing their locations, from outside their hosts."""
 
-from __future__ import annotations
-
 import pytest
 from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FULL, OUTSIDE, Site, ping
 from tests.waiting import eventually_sync

@@ -1,7 +1,5 @@
 """Running guests and foreign ports are listed, protected from disruptive commands, and part of the health status."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """Keeps the host's IP stack isolated from forwarded traffic when the firewall is reloaded or a link is replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -5,8 +5,6 @@ ARP for any of the host's addresses. Only ICMP, including neighbor discovery, is
 assigns it an address, it is an ordinary interface, and filtering it is the operator's job.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import suppress

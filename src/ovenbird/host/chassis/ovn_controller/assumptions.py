@@ -1,7 +1,5 @@
 """Verifies the internals that features rely on, whenever ovn-controller or ovs-vswitchd has started."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import mmap

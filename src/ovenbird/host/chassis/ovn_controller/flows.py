@@ -1,7 +1,5 @@
 """Notices when br-int has lost OVN's flows, and has them installed again."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

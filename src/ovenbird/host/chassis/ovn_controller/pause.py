@@ -8,8 +8,6 @@ A paused ovn-controller is effectively dead. A separate watchdog process therefo
 killed, and a starting agent resumes it first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

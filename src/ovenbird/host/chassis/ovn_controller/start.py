@@ -4,8 +4,6 @@ This is the only writer of `ovn-ofctrl-wait-before-clear`. It also works in main
 most likely to restart ovn-controller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

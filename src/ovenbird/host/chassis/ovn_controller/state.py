@@ -1,7 +1,5 @@
 """Asks ovn-controller what it has downloaded, computed and installed. Calls raise `OvsdbError` or `OSError`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 The flows are never deleted. They expire when they are no longer renewed, which also covers the death of the agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

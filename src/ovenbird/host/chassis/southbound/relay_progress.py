@@ -3,8 +3,6 @@
 The two have separate connections, often to different members, and the relay can stall or reconnect late.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 import uuid

@@ -6,8 +6,6 @@ unclaimed ports (`host/gateways/forwarding/recompute.py`), and other gateways' c
 If it has none yet, it reads those of the local copy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Iterator

@@ -10,8 +10,6 @@ that gateway from the HA chassis groups, because ovn-controller serves a router 
 candidate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Checks the VLAN networks that OVN has connected to this host, with beacons on the uplinks."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Gives VLAN networks their own bridge."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

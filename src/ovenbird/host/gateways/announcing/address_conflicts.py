@@ -4,8 +4,6 @@ Probes are sent directly on the uplink with its own MAC address, so no switch or
 from them. `plan.gateway_host.announcing.address_conflicts` decides what to send and interprets the replies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -7,8 +7,6 @@ which may share the MAC address (Incus), and since OVN 23.09.2 there are flows w
 tunnels. All state is discarded when the connection is lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -7,8 +7,6 @@ traffic for up to half a second. A stale announcement is worse than none, so the
 each send.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

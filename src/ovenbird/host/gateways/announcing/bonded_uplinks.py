@@ -7,8 +7,6 @@ For a Linux bond, this module tells `host.switch.bonds` what to announce. An Ope
 bridge remembers, so the bridge is made to forget what has left. Compute hosts with uplinks need both as well.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

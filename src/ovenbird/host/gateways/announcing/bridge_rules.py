@@ -14,8 +14,6 @@ would also redirect the physical switches back to it, so its source is rewritten
 All rules expire if the agent dies. `plan.gateway_host.forwarding.decision` decides which addresses need them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -6,8 +6,6 @@ this host is the proof. Open vSwitch still forwards it to OVN as a normal ARP re
 a reply is expected. Requests are sent only from addresses that this host currently serves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -3,8 +3,6 @@
 Isolated gateways hear each other by multicast frames on their uplinks, or by ICMP through their BGP neighbors.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing

@@ -7,8 +7,6 @@ and answer only ARP, so that is used until the peer's agent has been heard.
 On a routed network, the agents send each other beacons through their BGP neighbors instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

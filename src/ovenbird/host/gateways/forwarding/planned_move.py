@@ -1,7 +1,5 @@
 """Watches the controller's requests in a planned move, and acknowledges those that have been carried out."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import TYPE_CHECKING

@@ -16,8 +16,6 @@ With one chassis left in a group, senders follow the port binding instead of BFD
 ovn-controller postpones its own claim for up to 0.5 s, so the agent makes that claim.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

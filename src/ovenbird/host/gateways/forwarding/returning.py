@@ -1,7 +1,5 @@
 """Gathers what `plan.gateway_host.forwarding.returning` needs to know, for this gateway and for the others."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ovenbird.host.chassis.chassis import Chassis

@@ -3,8 +3,6 @@
 A router that returns before its megaflows have expired could otherwise keep the `drop` of a standby.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from ovenbird.host.chassis.chassis import Chassis

@@ -1,7 +1,5 @@
 """Gathers what `plan.gateway_host.forwarding.yielding` needs to know while an uplink is dead or blocked."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from dataclasses import replace

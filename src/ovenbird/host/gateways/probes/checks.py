@@ -4,8 +4,6 @@ Results go into the host report immediately, and the active controller decides w
 (`plan.gateways.health.checks`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -5,8 +5,6 @@ host, and is not distorted by this process's own load. It excludes time that a h
 so steal time is measured separately.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

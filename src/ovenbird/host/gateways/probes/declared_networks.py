@@ -1,7 +1,5 @@
 """Follows the declared objects that say what a gateway probes, and keeps them for a start without the databases."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -4,8 +4,6 @@ A probe looks like a packet of the router itself, so it teaches the network noth
 It is sent only while this gateway serves that router.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -4,8 +4,6 @@ The next hop probes verify the bindings of next hops, and `plan.gateway_host.pro
 others. Each write is conditional on the MAC address that was read, so it never undoes what OVN has learned since.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Checks the bridges of a gateway's `bridge_mappings`, which other systems create and delete."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ovenbird.host.chassis.chassis import Chassis

@@ -3,8 +3,6 @@
 Both rely on the flows of `host.wire.tunnel_probe`, so they need no port in a firewall and no central host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ The gateways send each other bursts of full-size frames. Those show loss that no
 inbound frames, which a next hop's small replies cannot show.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections import Counter

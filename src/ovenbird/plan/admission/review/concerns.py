@@ -1,7 +1,5 @@
 """What a rule of `ovenbird.plan.admission.review.rules` receives and returns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The limits of OVN's DNS responder that `plan.northbound.dns` cannot remove."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.objects.kinds import Declared, Network

@@ -1,7 +1,5 @@
 """The addresses that other systems' ports have in declared networks. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.addresses import format_address

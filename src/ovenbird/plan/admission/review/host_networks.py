@@ -1,7 +1,5 @@
 """Concerns about objects that share an address, a subnet or a VLAN with the hosts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.addresses import format_address, parse_subnet

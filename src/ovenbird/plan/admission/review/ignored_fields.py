@@ -5,8 +5,6 @@ They are warnings, because such objects work and older versions accepted them.
 and gets no warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import reduce

@@ -1,7 +1,5 @@
 """Review rules for traffic that OVN cannot carry as its sender expects. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu

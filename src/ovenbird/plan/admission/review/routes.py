@@ -4,8 +4,6 @@ OVN selects a SNAT rule by the longest prefix that contains the source address, 
 packet arrived. A translated prefix therefore captures every source inside it that has no rule of its own.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass

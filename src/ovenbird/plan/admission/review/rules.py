@@ -5,8 +5,6 @@ objects. Only a new concern can refuse a request, so an object that an older ver
 or the restore of a backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The review rule for load balancer targets whose security groups drop their connections. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port, SecurityGroup

@@ -1,7 +1,5 @@
 """Review rules for virtual IPs: settings that have no effect on them, and holders with different groups. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, LoadBalancer, Network, Port, SecurityGroup

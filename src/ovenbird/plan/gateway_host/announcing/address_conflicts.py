@@ -5,8 +5,6 @@ with the router's MAC address comes from a second gateway. Distributed floating 
 host answers for them with the floating IP's MAC address.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ the switches in between forward it here. Every ARP implementation answers such a
 A missing reply proves nothing if the next hop is down or has never answered such a request.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

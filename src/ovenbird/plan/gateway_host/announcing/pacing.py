@@ -7,8 +7,6 @@ IP addresses wait in three queues. New addresses and their repeats use the extra
 their own, so no number of refreshes can delay a new address.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ A router's external addresses come from SB, where OVN keeps them for its own ann
 them this host serves, and only those are ever due.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterable, Mapping

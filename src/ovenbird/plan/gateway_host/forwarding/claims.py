@@ -1,7 +1,5 @@
 """Finds the routers that a gateway's flows serve although SB has no claim of its own for them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ Watchers fill the `Snapshot`, `decide` turns it into a `Decision`, and one write
 of the decision are in its `State`. The neighboring modules are its parts.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

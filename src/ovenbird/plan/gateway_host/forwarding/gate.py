@@ -10,8 +10,6 @@ within a second, so ovn-controller is paused until all are up. The same applies 
 The gateways' messages pass before BFD is up, and show which of them are worth waiting for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -16,8 +16,6 @@ The flows of a dead or hung ovn-controller also keep answering until it is repla
 claimed in the meantime are muted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeVar

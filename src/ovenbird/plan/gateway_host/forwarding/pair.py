@@ -7,8 +7,6 @@ these probes does not answer ARP for a router either (docs/adr/0007-gateway-part
 Silence is counted in probes instead of seconds, so a delay of this process is never taken for a failure of the peer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum

@@ -1,7 +1,5 @@
 """Decides a host's part in a planned move (ADR 0010). Every step ends automatically if the controller fails. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

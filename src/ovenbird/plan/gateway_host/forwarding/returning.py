@@ -7,8 +7,6 @@ A controller may have lowered its priorities while it was cut off from SB. Each 
 for which ports it does not outrank it. These messages pass the tunnels before BFD is up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from zlib import crc32

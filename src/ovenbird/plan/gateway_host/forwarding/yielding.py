@@ -7,8 +7,6 @@ An uplink that passes no IP packets is *blocked*. That is weaker evidence than a
 target that replies. It therefore counts only without SB, and a blocked gateway may still take over from a dead one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 

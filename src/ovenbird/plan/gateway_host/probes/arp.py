@@ -7,8 +7,6 @@ chance cannot explain, at the rate at which this gateway or the luckiest other o
 other of a miss at once, and the others then probe too. If all of them lose probes, all slow down.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence

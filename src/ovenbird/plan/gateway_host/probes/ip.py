@@ -4,8 +4,6 @@ A gateway probes each path on which it serves a router, once in a round. After a
 routers' addresses and the other targets too, and watches whether any other IP packet arrives. Times are monotonic.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence

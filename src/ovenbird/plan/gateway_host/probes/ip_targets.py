@@ -1,7 +1,5 @@
 """Derives from the external networks what a gateway probes with IP packets, and from which addresses. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network

@@ -4,8 +4,6 @@ Samples are bursts of full-size probes that end with a small one. A burst counts
 stalled process or an outage, which other checks cover, never looks like loss.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict, deque
 from collections.abc import Collection, Mapping, Sequence

@@ -5,8 +5,6 @@ The gateway therefore asks each neighbor at its known MAC address. It broadcasts
 machine that still answers for the address never displaces the first. Times are monotonic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """What gateways tell each other through their tunnels. The field names are JSON keys, as in a host report. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A next hop that a host probes, and what its probes have shown so far (`arp`). Pure; times are monotonic."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

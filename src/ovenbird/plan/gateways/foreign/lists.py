@@ -7,8 +7,6 @@ A *network group* is Neutron's copy of a router's list for the external ports of
 only on its active gateway.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Ovenbird never adds a gateway to a list. Neutron's network groups change in the 
 copy. A list that its owner keeps overwriting is left to that owner, so that the two never write in a loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 

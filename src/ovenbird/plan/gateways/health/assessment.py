@@ -4,8 +4,6 @@ A newly elected controller starts without records. That is safe: a fault is stil
 that was only in hold-down keeps its position in NB.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -9,8 +9,6 @@
 A measurement without a result neither blames nor clears a gateway. Times are monotonic.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

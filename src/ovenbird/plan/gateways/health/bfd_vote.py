@@ -1,7 +1,5 @@
 """Decides by the vote of their BFD peers which hosts are dead. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

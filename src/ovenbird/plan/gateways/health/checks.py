@@ -3,8 +3,6 @@
 Each router is judged by its own `Requirements`, not by those of other routers on the same network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

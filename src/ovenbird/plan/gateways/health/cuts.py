@@ -1,7 +1,5 @@
 """Tells a cut tunnel from BFD sessions that change one at a time. `loss` and `partition` use the result. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """What the sources of evidence say about the gateways on one path. `avoidance` judges it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

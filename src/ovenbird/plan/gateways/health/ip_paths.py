@@ -4,8 +4,6 @@ A silent path proves nothing alone, because the target may be down, or the upstr
 against a gateway only if another one gets the replies that it misses.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Derives from the host reports how much of a router's traffic each gateway would lose (ADR 0048). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ Both cases are detected from host reports and SB. Unknown state counts as no evi
 never takes a gateway out of service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum

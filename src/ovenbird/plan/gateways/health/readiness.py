@@ -6,8 +6,6 @@ that a BFD session is up, and that the startup gate is open. Any negative eviden
 evidence makes it unknown, which is reported separately and does not count as healthy.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

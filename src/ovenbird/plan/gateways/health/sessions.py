@@ -7,8 +7,6 @@ When a switch pauses, all sessions fail, and later return, one at a time. In bet
 another looks alive. Stock OVN ends such an outage with each router where it was, and so must the controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Finds the routers that can make a trial, and the gateways that they could move to. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

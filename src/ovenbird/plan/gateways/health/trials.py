@@ -4,8 +4,6 @@ A gateway can probe only while it serves a router. One router therefore goes fir
 later back to the gateway that has failed. Times are monotonic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum

@@ -8,8 +8,6 @@ A gateway is eligible if it has an uplink to the physical network of the router'
 router's zones.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A host sends by the priorities that its ovn-controller last saw. Only a round tr
 the controller increments nb_cfg, and the host confirms that in SB.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Ovenbird chooses the gateways of a declared router, and the owner those of a for
 is partitioned from another member is taken out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 

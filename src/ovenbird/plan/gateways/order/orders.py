@@ -3,8 +3,6 @@
 Declared and foreign routers take the same steps. They differ only in how their order is read and written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -11,8 +11,6 @@ Unknown state (None, or a gateway not known to be healthy) never causes a move, 
 usable gateway.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Only gateways known to be healthy take part. A router that is waiting to fail ba
 idempotent: rebalancing again gives no moves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

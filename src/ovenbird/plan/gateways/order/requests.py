@@ -3,8 +3,6 @@
 Each result is a prediction from the current state. The controller decides again when it acts.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Each host computes a move at its own pace, and the more ports move at once, the longer all hosts wait for each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 

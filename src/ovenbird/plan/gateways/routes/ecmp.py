@@ -9,8 +9,6 @@ removed.
 Pure; times are from any monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Gateways probe the next hops in external networks. A next hop in one of the rout
 and its own host probes it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Lists the failovers that need the central hosts in one cluster. `status` and `check` both report them. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Cluster, Role

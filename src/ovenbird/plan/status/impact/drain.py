@@ -1,7 +1,5 @@
 """Finds what still depends on a drained gateway, and so whether its host is safe to switch off. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum

@@ -6,8 +6,6 @@ port (on another host's clock), and how long the controller had known of a faile
 evidence, and there is no estimate without evidence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Health rules for active-backup databases and for Pacemaker. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.plan.pacemaker.promotion import PromotionBlocker

@@ -1,7 +1,5 @@
 """Health rules for external addresses, based on the gateways' address conflict probes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from ovenbird.model.cluster import Role

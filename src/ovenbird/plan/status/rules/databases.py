@@ -1,7 +1,5 @@
 """Health rules for the databases: quorum, based on the actual Raft membership, and the state of each member. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from ovenbird.model.cluster import Database

@@ -1,7 +1,5 @@
 """Health rules for what workloads share and can use up: conntrack, SNAT ports, ovn-controller, and SB. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ovenbird.model.reports.facts import HostFacts

@@ -1,7 +1,5 @@
 """Finds distributed floating IPs whose host cannot reach the upstream router. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.objects.kinds import FloatingIP, Key

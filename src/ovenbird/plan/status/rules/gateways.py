@@ -3,8 +3,6 @@
 Each finding makes the status DEGRADED.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 

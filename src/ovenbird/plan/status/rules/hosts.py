@@ -1,7 +1,5 @@
 """Health rules for what a host's own agent reports about itself, and for hosts whose agents do not report. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 

@@ -1,7 +1,5 @@
 """Health rules for the gateways' IP probes (`plan.gateways.health.ip_paths`). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from ovenbird.model.problems import first_few

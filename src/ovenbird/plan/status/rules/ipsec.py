@@ -8,8 +8,6 @@
 | host.ipsec_stage | the cluster is between two stages without an operation | degraded |
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -11,8 +11,6 @@ A target is lost when its host is down or unreachable, or the cluster fails to p
 stopped, or whose service fails the check, is a warning and does not change the health status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -1,7 +1,5 @@
 """Health rules that say which of a host's networks or links has failed. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ovenbird.model.cluster import Host

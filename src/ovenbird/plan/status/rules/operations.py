@@ -1,7 +1,5 @@
 """The health rule for multi-step operations. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Cluster

@@ -8,8 +8,6 @@
 | tunnel.unknown | a host has not been able to probe for `UNKNOWN_GRACE_S` | unknown |
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

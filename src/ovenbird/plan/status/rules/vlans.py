@@ -1,7 +1,5 @@
 """The health rule for VLAN networks, based on the beacons that hosts exchange (`host.chassis.vlans.beacons`). Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

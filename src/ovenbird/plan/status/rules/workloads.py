@@ -12,8 +12,6 @@ All of them make the status DEGRADED. A fault in a guest's own configuration is 
 count as a workload.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

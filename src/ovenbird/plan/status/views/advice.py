@@ -3,8 +3,6 @@
 A host that is down produces a dozen reasons, which become one diagnosis. No reason may be dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ The web UI, the metrics and the health endpoints all use these states and derive
 only if no reason concerns it or its dependencies, and no evidence about it is missing.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The layout depends only on the desired state, so nothing moves when something fa
 nodes and the unhealthy ones are drawn. States come from `conditions`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

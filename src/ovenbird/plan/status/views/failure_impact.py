@@ -1,7 +1,5 @@
 """Predicts the impact if hosts failed now. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum

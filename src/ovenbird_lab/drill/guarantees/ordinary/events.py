@@ -1,7 +1,5 @@
 """Brings about each ordinary event. Everything happens in the lab's namespaces, and ends with them at the latest."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Renders the table of ordinary events for the page "What survives what". Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from ovenbird_lab.drill.benchmarks import tables

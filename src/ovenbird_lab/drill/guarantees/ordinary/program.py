@@ -1,7 +1,5 @@
 """The behavior of other machines at a site. It runs in their namespaces, with the standard library only."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Measures one ordinary event: first with the agents stopped, then with them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time

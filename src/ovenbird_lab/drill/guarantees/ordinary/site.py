@@ -6,8 +6,6 @@ Both upstream routers are also firewalls, which translate to their own addresses
 only router, and the tunnels have a network of their own.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from dataclasses import replace

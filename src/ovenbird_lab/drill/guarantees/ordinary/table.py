@@ -3,8 +3,6 @@
 No gateway is broken in any of them. Ovenbird must therefore cost no packet and no connection that stock OVN keeps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median_low
