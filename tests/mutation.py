@@ -57,8 +57,7 @@ class Function:
         """Change the function object itself, so that every module that has imported it calls the new code."""
         module = importlib.import_module(self.module_name)
         vars(module).update(new_globals)
-        tree = ast.parse("from __future__ import annotations")
-        tree.body.append(definition)
+        tree = ast.Module([definition])
         defined: dict[str, FunctionType] = {}
         exec(compile(ast.fix_missing_locations(tree), self.path, "exec"), vars(module), defined)
         member = module

@@ -7,11 +7,9 @@ import socket
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ovenbird.process.waiting import attempts
-
-T = TypeVar("T")
 
 DEADLINE_FACTOR = 3.0
 """Deadlines are multiplied by this for busy machines. Only failing checks wait that long."""
@@ -22,7 +20,7 @@ def exactly(limit_s: float) -> float:
     return limit_s / DEADLINE_FACTOR
 
 
-async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, every_s: float = 0.05) -> T:
+async def eventually[T](check: Callable[[], T | Awaitable[T]], *, within_s: float, every_s: float = 0.05) -> T:
     """Return the first truthy result of `check`.
 
     Fails if it is still falsy or raises AssertionError at the deadline.
@@ -42,7 +40,7 @@ async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, 
         await asyncio.sleep(every_s)
 
 
-def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float = 0.05) -> T:
+def eventually_sync[T](check: Callable[[], T], *, within_s: float, every_s: float = 0.05) -> T:
     """Like `eventually`, for code without an event loop."""
     deadline_s = time.monotonic() + DEADLINE_FACTOR * within_s
     while True:

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from datetime import UTC, datetime
-from typing import Any, Self, TextIO, TypeVar
+from typing import Any, Self, TextIO
 
 from ovenbird.process.system.journal import Event, JournalHandler
 
@@ -117,10 +117,7 @@ class StopSignals:
             self._notify()
 
 
-T = TypeVar("T")
-
-
-async def run_with_watchdog(work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.environ) -> T:
+async def run_with_watchdog[T](work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.environ) -> T:
     """Run a coroutine and send watchdog keep-alives (sd_notify(3)) until it finishes.
 
     systemd restarts an agent whose event loop hangs; the daemons keep running. Without systemd, nothing is sent.

@@ -10,11 +10,10 @@ from dataclasses import MISSING, Field, fields, is_dataclass
 from enum import Enum
 from functools import cache
 from types import NoneType, UnionType
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
 from ovenbird.model.untrusted_json import as_natural, as_timestamp
 
-T = TypeVar("T")
 NOT_KNOWN = "unknown"
 """The JSON value of an optional boolean that is None."""
 _INVALID = object()
@@ -42,7 +41,7 @@ def to_json(value: Any) -> Any:
     return [to_json(each) for each in value] if isinstance(value, tuple) else value
 
 
-def from_json(kind: type[T], raw: object) -> T | None:
+def from_json[T](kind: type[T], raw: object) -> T | None:
     """Convert the result of `to_json` back as far as possible. Return None if it is invalid as a whole."""
     found = _read(kind, raw)
     return None if found is _INVALID else found

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.proposals import Guard, is_machine
@@ -24,7 +23,6 @@ from ovenbird.plan.workloads.warnings import (
 )
 from ovenbird.process.waiting import async_attempts
 
-T = TypeVar("T")
 SETTLE_S = 3.0
 """A guest stays in the inventory briefly after it stops, so a guard waits this long before it refuses."""
 POLL_S = 0.2
@@ -44,7 +42,7 @@ async def require_safe(service: ControllerService, refusal: Callable[[WorkloadIn
         raise found
 
 
-async def guarded(
+async def guarded[T](
     service: ControllerService,
     change: Callable[[Guard | None], Awaitable[T]],
     *,

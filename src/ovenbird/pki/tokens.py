@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 from ipaddress import ip_address
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import TypeAdapter
 
@@ -27,7 +27,6 @@ _USES = {
     _JOIN_PREFIX: "this is a join token: use it with `ovenbird join`",
     LOGIN_PREFIX: "this is a login token: use it with `ovenbird login`",
 }
-T = TypeVar("T")
 _WHITESPACE = re.compile(r"\s+")
 """A token copied from a terminal may contain line breaks."""
 
@@ -141,7 +140,7 @@ def encode_token(prefix: str, fields: Mapping[str, Any]) -> str:
     return prefix + base64.urlsafe_b64encode(json.dumps(fields, separators=(",", ":")).encode()).decode().rstrip("=")
 
 
-def decode_token(prefix: str, text: str, form: type[T], hint: str) -> T:
+def decode_token[T](prefix: str, text: str, form: type[T], hint: str) -> T:
     """Decode a token with this prefix. Raises UserError with the hint."""
     word = _WHITESPACE.sub("", text)
     if not word.startswith(prefix):

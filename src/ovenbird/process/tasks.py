@@ -5,13 +5,9 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from itertools import batched
-from typing import ParamSpec, TypeVar
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
-async def in_detached_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def in_detached_thread[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Call a function that waits for another host and changes nothing on this one.
 
     Unlike with `asyncio.to_thread`, the event loop and the process end without waiting for the thread.
@@ -50,7 +46,7 @@ async def first_of(*works: Awaitable[object]) -> None:
         await asyncio.wait(running)
 
 
-async def batches(items: Iterable[T], size: int) -> AsyncIterator[tuple[T, ...]]:
+async def batches[T](items: Iterable[T], size: int) -> AsyncIterator[tuple[T, ...]]:
     """Yield batches of at most `size` items, and let other tasks run after each full one."""
     for batch in batched(items, size, strict=False):
         yield batch

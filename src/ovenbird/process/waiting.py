@@ -14,9 +14,8 @@ An attempt is never interrupted. To cancel one that hangs, use `asyncio.timeout`
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextvars import ContextVar
-from typing import Protocol, TypeVar
+from typing import Protocol
 
-T = TypeVar("T")
 progress_display: ContextVar[Callable[[str], None] | None] = ContextVar("progress display", default=None)
 """Where a command shows the progress of long work (`process.progress`)."""
 
@@ -46,7 +45,7 @@ def attempts(timeout_s: float, interval_s: float, *, strict: bool = False) -> It
         time.sleep(interval_s)
 
 
-def retry(
+def retry[T](
     call: Callable[[], T], errors: type[Exception] | tuple[type[Exception], ...], timeout_s: float, interval_s: float
 ) -> T:
     """Return the result of the first of `attempts` that raises none of `errors`, or raise the error of the last."""

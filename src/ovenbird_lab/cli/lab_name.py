@@ -1,7 +1,7 @@
 """Selects the lab of a `lab` command: --name, then --lab or OVENBIRD_LAB, then the only existing lab, then "demo"."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,10 +14,9 @@ if TYPE_CHECKING:
     from ovenbird_lab.lab.lab import Lab
 
 DEFAULT = "demo"
-F = TypeVar("F", bound=Callable[..., Any])
 
 
-def name_option(function: F) -> F:
+def name_option[F: Callable[..., Any]](function: F) -> F:
     """Add the `--name` option to a command. It is passed as `name`, which is None if the option is absent."""
     return click.option(
         "--name",

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import fields
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
@@ -55,8 +55,7 @@ _STATUS = {
 """Error codes that have a more specific HTTP status than their class."""
 
 _LOG = logging.getLogger("ovenbird.api")
-R = TypeVar("R", bound="Reply | DataclassInstance")
-Result: TypeAlias = "Reply | DataclassInstance | Response"
+type Result = "Reply | DataclassInstance | Response"
 """What a handler may return."""
 Handler = Callable[[Request], Awaitable[Result]]
 Endpoint = Callable[[Request], Awaitable[Response]]
@@ -92,7 +91,7 @@ def _plain(value: Any) -> Any:
     return value.value if isinstance(value, Enum) else {each.name: getattr(value, each.name) for each in fields(value)}
 
 
-class JsonResponse(Response, Generic[R]):
+class JsonResponse[R: "Reply | DataclassInstance"](Response):
     """A reply of type `R`, for a handler that sets the status or a header, or that encodes in a thread."""
 
     media_type = "application/json"

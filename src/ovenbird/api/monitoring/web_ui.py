@@ -10,7 +10,7 @@ import secrets
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from importlib.resources import files
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -192,8 +192,6 @@ _FILES = files("ovenbird.api") / "web"
 _SCRIPT_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 """Characters that could end a script element or a line in it."""
 
-AnyResponse = TypeVar("AnyResponse", bound=Response)
-
 
 class WebUi:
     """Handlers of the web UI endpoints."""
@@ -276,7 +274,7 @@ def web_ui_calls(page: WebUi) -> list[Call]:
     ]
 
 
-def _with_cut_off_header(response: AnyResponse, shown: Page) -> AnyResponse:
+def _with_cut_off_header[AnyResponse: Response](response: AnyResponse, shown: Page) -> AnyResponse:
     """Add the header that shows that this host is partitioned, if it is."""
     if shown["cut_off"]:
         response.headers[CUT_OFF_HEADER] = "yes"

@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 from uuid import uuid4
 
 from ovenbird.controller.records.requests import request_text, require_same_request, set_request
@@ -34,9 +34,6 @@ class Report(Protocol):
         """Why the host could not execute the request; "" on success."""
 
 
-R = TypeVar("R", bound=Report)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestKind:
     """One kind of request. Only one request of each kind runs at a time."""
@@ -49,7 +46,7 @@ class RequestKind:
     """Error message for when another request of this kind is running."""
 
 
-async def request_from_hosts(
+async def request_from_hosts[R: Report](
     store: Store,
     kind: RequestKind,
     make: Callable[..., HostRequest],

@@ -1,7 +1,7 @@
 """The endpoints behind `ovenbird operation`, and the response of every endpoint that starts an operation."""
 
 from collections.abc import Callable
-from typing import Annotated, TypeVar, cast
+from typing import Annotated, cast
 
 from pydantic import Field
 from starlette.requests import Request
@@ -45,10 +45,8 @@ WRITE_S = 30.0
 _CENTRAL_ONLY = (Kind.ENCRYPT, Kind.CONVERT)
 """Kinds that a remote user cannot start, and therefore cannot abort."""
 
-R = TypeVar("R", bound=Reply)
 
-
-async def respond(
+async def respond[R: Reply](
     service: ControllerService,
     started: Operation | R,
     *,
@@ -61,7 +59,9 @@ async def respond(
     return await result_of(service, started, until)
 
 
-async def result_of(service: ControllerService, started: Operation | R, until: Callable[[Operation], bool]) -> R:
+async def result_of[R: Reply](
+    service: ControllerService, started: Operation | R, until: Callable[[Operation], bool]
+) -> R:
     """Return an operation's result when it has ended or `until` holds.
 
     After a dry run, or if there was nothing to do, `started` is the response. A stored result has the same type.

@@ -4,7 +4,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from ovenbird.central.diagnosis.check_rows import Selects, read_chassis, read_ports_and_switches, select_rows
 from ovenbird.model.cluster import Database
@@ -25,7 +24,6 @@ _SB_TABLES: Selects = (
     ("Chassis_Private", (), ("name", "nb_cfg")),
     ("Port_Binding", (("type", "==", "chassisredirect"),), ("options", "chassis")),
 )
-T = TypeVar("T")
 
 
 def parse_options(
@@ -67,7 +65,7 @@ async def inspect_ovn(nb: Sequence[str], sb: Sequence[str], tls: Tls | None) -> 
     return OtherOvn(servers=servers, nb=north, sb=south, unknown=tuple(filter(None, (nb_why, sb_why))))
 
 
-async def _inspect(
+async def _inspect[T](
     database: Database, remotes: Sequence[str], tls: Tls | None, read: Callable[[Client], Awaitable[T]]
 ) -> tuple[tuple[Server, ...], T | None, str]:
     """Return a database's servers, and either what was read from one of them or why that failed."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -48,14 +48,13 @@ def configuration(client: Mapping[str, Any], directory: Path) -> str:
 DAY_S = 24 * 3600
 PORTS_OPEN_S, POLL_S = 30.0, 0.2
 DIRECTORIES = Path("/etc/ovn/clients")
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def _items(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> list[str] | None:
     return [word.strip().lower() for value in values for word in value.split(",") if word.strip()] if values else None
 
 
-def _access_options(function: F) -> F:
+def _access_options[F: Callable[..., Any]](function: F) -> F:
     for option in (
         click.option(
             "--inactivity-probe", "probe_s", type=click.IntRange(1, 3600), metavar="SECONDS",

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from operator import itemgetter
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -19,7 +19,6 @@ from ovenbird.model.errors import Timeout
 from ovenbird.process.waiting import attempts
 
 POLL_S = 0.2
-F = TypeVar("F", bound=Callable[..., Any])
 _HEALTHY = {True: "yes", False: "no", None: "unknown"}
 
 
@@ -28,7 +27,7 @@ def gateway() -> None:
     """List and drain gateways, and move routers between them."""
 
 
-def _change_options(function: F) -> F:
+def _change_options[F: Callable[..., Any]](function: F) -> F:
     for option in (
         click.option("--dry-run", is_flag=True, help="Show which routers would move without changing anything."),
         click.option("--wait", "wait_", is_flag=True, help="Wait until the routers are active on their new gateways."),

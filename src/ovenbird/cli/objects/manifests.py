@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 import click
 
@@ -14,7 +14,6 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.text import decoded
 
 SUFFIXES = (".yaml", ".yml", ".json")
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class FilesCommand(click.Command):
@@ -40,7 +39,7 @@ class FilesCommand(click.Command):
         return super().parse_args(ctx, spread)
 
 
-def files_option(*, required: bool) -> Callable[[F], F]:
+def files_option[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
     """Add the option `-f FILE|-|DIR`, passed as `files`. The command must be a `FilesCommand`."""
     return click.option(
         "-f",

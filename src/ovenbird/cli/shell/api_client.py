@@ -5,7 +5,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from ovenbird.cli.shell.output import escape_response, say
 from ovenbird.client.client import Client, Denied, NotListening, Server, Slow
@@ -30,10 +30,8 @@ RESTART_TIMEOUT_S = 5.0
 """How long an agent that restarts refuses connections, on a busy host."""
 POLL_S = 0.1
 
-T = TypeVar("T")
 
-
-def patiently(request: Callable[[float], T], timeout_s: float) -> T:
+def patiently[T](request: Callable[[float], T], timeout_s: float) -> T:
     """Make a request with a short time limit, so that it skips a hung server. If all are slow, give them more time."""
     try:
         return request(timeout_s)

@@ -4,15 +4,13 @@ This module does not import the model, so that it loads quickly.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from ovenbird.cli.shell.completion import names_of, quietly
 from ovenbird.cli.shell.options import UNSET, WORD
 from ovenbird.model.errors import UserError
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 ALIASES: dict[str, tuple[str, ...]] = {
     "ExternalNetwork": ("extnet", "external"),
@@ -51,7 +49,7 @@ def kind_of(text: str) -> str:
     raise UserError(f'unknown kind "{text}"', code="unknown_kind", hint=hint)
 
 
-def objects_argument(*, required: bool) -> Callable[[F], F]:
+def objects_argument[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
     """Add the arguments `KIND NAME...` or `KIND/NAME...`, passed as `words`, with shell completion."""
     return click.argument(
         "words", metavar="KIND [NAME]..." if required else "[KIND [NAME]...]", nargs=-1, required=required, type=WORD,

@@ -11,7 +11,7 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 
@@ -31,8 +31,6 @@ _PRINTED = re.compile(f"(\x1b\\[(?:[0-2]|3[1-7])m|[\\n\\t])|[{_CONTROL_CHARACTER
 _IN_JSON = re.compile("[\x7f-\x9f\ud800-\udfff]")
 """Characters that JSON need not escape, but that a terminal may interpret or reject."""
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 
 def _remember(ctx: click.Context, _param: click.Parameter, value: str) -> str:
     """Save the selected format for error reporting."""
@@ -41,7 +39,7 @@ def _remember(ctx: click.Context, _param: click.Parameter, value: str) -> str:
     return value
 
 
-def output_option(function: F) -> F:
+def output_option[F: Callable[..., Any]](function: F) -> F:
     """Add the option `-o table|json|yaml`, passed as `output`."""
     return click.option(
         "-o",
@@ -219,7 +217,7 @@ MIN_WRAP_WIDTH = 20
 """A last column narrower than this is not wrapped, because it would be unreadable."""
 
 
-def wide_output_option(function: F) -> F:
+def wide_output_option[F: Callable[..., Any]](function: F) -> F:
     """Add the option -o with the additional choice `wide`.
 
     Output to a file or pipe is never wrapped, so scripts get one line per row.

@@ -8,16 +8,14 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from types import TracebackType
-from typing import Generic, ParamSpec, Self
+from typing import Self
 
 from ovenbird.controller.events import Events
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.ovsdb import Client, Replica
 
-P = ParamSpec("P")
 
-
-class Watch(ABC, Generic[P]):
+class Watch[**P](ABC):
     """An async context manager. The client in `owned` is opened and closed with the watch."""
 
     def __init__(self, name: str, replica: Replica, events: Events, *, owned: Client | None = None) -> None:

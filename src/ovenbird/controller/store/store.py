@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 from uuid import uuid4
 
 from ovenbird.controller.events import (
@@ -67,7 +67,6 @@ LONG_PROBE_MS = 30_000
 Disconnecting after 10 s would lose the locks and force a full reload. If the leader is really lost, the client moves to
 the new leader within two seconds.
 """
-T = TypeVar("T")
 SETTLE_TURNS = 8
 """Event loop iterations after which the pump task has certainly run."""
 
@@ -414,7 +413,7 @@ class Store:
             lambda: unpack_first(self.state, None, is_final=True) or Proposal(None, None), timeout_s=timeout_s
         )
 
-    async def write(self, propose: Callable[[], Proposal[T]], *, timeout_s: float = WRITE_TIMEOUT_S) -> T:
+    async def write[T](self, propose: Callable[[], Proposal[T]], *, timeout_s: float = WRITE_TIMEOUT_S) -> T:
         """Commit the proposal that `propose` makes from the latest state.
 
         For callers that build their own proposals.

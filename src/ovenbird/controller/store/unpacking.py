@@ -7,7 +7,7 @@ therefore happens exactly once, even if several writers or a deposed controller 
 
 import asyncio
 import time
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ovenbird.controller.events import BATCH_UNPACKED, Events
 from ovenbird.controller.store.batches import Batch, Operation
@@ -17,8 +17,6 @@ from ovenbird.controller.store.writer import ROW_S, Proposal
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Transaction
-
-T = TypeVar("T")
 
 NB_FIRST_S = 2.0
 """Unpacking waits for the NB write for up to this long, plus `ROW_S` per object, to leave it the servers' time."""
@@ -96,7 +94,7 @@ class Unpacking:
         self._events.emit(BATCH_UNPACKED, revision=revision, objects=objects, took_ms=took_ms)
 
 
-def unpack_first(
+def unpack_first[T](
     state: DeclaredState, outcome: T, key: Key | None = None, *, is_final: bool = False
 ) -> Proposal[T] | None:
     """Propose to unpack a batch before another write. Return None if there is no batch, or none contains `key`.

@@ -18,7 +18,7 @@ import contextlib
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 from uuid import uuid4
 
 from ovenbird.controller.events import APPLY_OUTCOME_RESOLVED, Events
@@ -40,8 +40,6 @@ from ovenbird.ovsdb import (
 from ovenbird.plan.databases.lineage import Lineage
 from ovenbird.plan.databases.terms import Copy
 
-T = TypeVar("T")
-
 WRITE_TIMEOUT_S = 10.0
 ROW_S = 0.002
 """Added to the deadline for each row written."""
@@ -59,7 +57,7 @@ unacknowledged: ContextVar[list[Lineage] | None] = ContextVar("unacknowledged", 
 
 
 @dataclass(frozen=True, slots=True)
-class Proposal(Generic[T]):
+class Proposal[T]:
     """A change that was validated against a particular state."""
 
     outcome: T
@@ -116,7 +114,7 @@ class Writer:
         self._target = target
         self._turn = asyncio.Lock()
 
-    async def write(self, propose: Callable[[], Proposal[T]], *, timeout_s: float, objects: int = 0) -> T:
+    async def write[T](self, propose: Callable[[], Proposal[T]], *, timeout_s: float, objects: int = 0) -> T:
         """Commit the proposal that `propose` makes from the latest state. Its exceptions propagate to the caller.
 
         With many `objects`, `propose` runs in a thread, where it may read the state but must not change it. Unavailable
@@ -144,7 +142,7 @@ class Writer:
             self._turn.release()
 
 
-class _Attempt(Generic[T]):
+class _Attempt[T]:
     """One write, from its first proposal to its result."""
 
     def __init__(

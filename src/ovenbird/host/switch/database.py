@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ovenbird.ovsdb import Client, ConstraintViolation, Replica, Row, Transaction
 from ovenbird.plan.chassis.switch import (
@@ -27,7 +27,6 @@ from ovenbird.plan.chassis.switch import (
 )
 from ovenbird.process.atomic_file import read_or_empty, write_atomically
 
-T = TypeVar("T")
 DATABASE = "Open_vSwitch"
 TABLES: Mapping[str, tuple[str, ...]] = {
     "Open_vSwitch": ("bridges", "external_ids", "other_config", "cur_cfg", "next_cfg", "ovs_version"),
@@ -66,7 +65,7 @@ def remote_address(port: Row) -> str:
     return str(port["external_ids"].get("ovn-chassis-id", "").partition("@")[2].partition("%")[0])
 
 
-def per_version(read: Callable[[Replica], T]) -> Callable[[Replica], T]:
+def per_version[T](read: Callable[[Replica], T]) -> Callable[[Replica], T]:
     """Cache a result until the replica changes, for polled functions: a host has a port for each other host."""
     cached = lru_cache(maxsize=2)(lambda replica, _version: read(replica))
     return lambda replica: cached(replica, replica.version)

@@ -4,7 +4,7 @@ import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.openflow import Connection
@@ -48,11 +48,7 @@ class Report(Protocol):
         """The ID of the request."""
 
 
-O = TypeVar("O", bound=HostRequest)  # noqa: E741 - the request type
-R = TypeVar("R", bound=Report)
-
-
-class RequestHandler(ABC, Generic[O, R]):
+class RequestHandler[O: HostRequest, R: Report](ABC):
     """Handles one kind of request.
 
     The result is discarded when the request is withdrawn.

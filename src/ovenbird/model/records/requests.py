@@ -6,12 +6,9 @@ A request exists only while a client waits for the results, which hosts return i
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
-
-O = TypeVar("O", bound="HostRequest")  # noqa: E741 - short type variable
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,7 +24,7 @@ class HostRequest:
         return json.dumps(to_json(self), separators=(",", ":"))
 
 
-def read_request(kind: type[O], text: str) -> O | None:
+def read_request[O: "HostRequest"](kind: type[O], text: str) -> O | None:
     """Parse a stored request. Return None if the text is not a valid request."""
     return from_json(kind, read_object(text))
 

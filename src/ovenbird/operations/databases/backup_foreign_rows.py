@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from enum import Enum
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from ovenbird.central.backups import transfer
 from ovenbird.controller.ovn.backup_seed import KEYS_CONSEQUENCE, Seeder, WireRows
@@ -35,7 +35,6 @@ RETRY_S = 1.0
 _SKIP = "`--foreign-rows skip` restores only the declared objects"
 _AGAIN = "check `ovenbird status`, then run the same command again"
 
-T = TypeVar("T")
 RestoreObjects = Callable[[bool], dict[str, Any]]
 """Calls the API to restore the declared objects, or for a dry run, and returns the response."""
 
@@ -162,7 +161,7 @@ def _check_origin(backup: Content, ours: Content) -> None:
         )
 
 
-async def _retried(step: Callable[[], Awaitable[T]], database: str) -> T:
+async def _retried[T](step: Callable[[], Awaitable[T]], database: str) -> T:
     """Run a step again if a database changes its leader, which the load of a large restore can cause."""
     for _ in range(ATTEMPTS - 1):
         with suppress(OvsdbError):

@@ -4,7 +4,7 @@ This module also defines the tables, child sets and references of Ovenbird's row
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.objects.rows import OWNER, Columns, row_uuid
@@ -217,9 +217,6 @@ def _owner_by_name(row: ActualRow) -> Key | None:
     return Key("Router", name) if row.uuid == row_uuid(row.table, name) else None
 
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 _NONE: frozenset[str] = frozenset()
 
 
@@ -353,7 +350,7 @@ def _update_holders(
         index[child] = (*index.get(child, ()), holder)
 
 
-def _drop(index: dict[K, tuple[V, ...]], key: K, value: V) -> None:
+def _drop[K, V](index: dict[K, tuple[V, ...]], key: K, value: V) -> None:
     """Remove one value of a key. Nearly every key has exactly one value, so tuples are cheaper than sets."""
     left = tuple(other for other in index.get(key, ()) if other is not value and other != value)
     if left:

@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
-from typing import Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 from ovenbird.model.addresses import Range, parse_address
 from ovenbird.model.objects.kinds import Declared, Key, Network, Port, Spec
@@ -37,9 +37,6 @@ from ovenbird.plan.objects.index_terms import (
     translated_candidates,
 )
 
-S = TypeVar("S", bound=Spec)
-A = TypeVar("A", bound=Hashable)
-R = TypeVar("R")
 _BLOCK_BITS = 12
 _BLOCK = 1 << _BLOCK_BITS
 """Number of addresses in each bitmap used to find a free address: one Python int of 512 bytes."""
@@ -51,7 +48,7 @@ class InventoryView(Protocol):
     def get(self, key: Key) -> Declared | None:
         """Return the object, or None."""
 
-    def spec(self, kind: type[S], name: str | None) -> S | None:
+    def spec[S: Spec](self, kind: type[S], name: str | None) -> S | None:
         """Return the object's spec with its own type, or None."""
 
     def of_kind(self, kind: str) -> Mapping[str, Declared]:
@@ -84,7 +81,7 @@ class InventoryView(Protocol):
     def groups_with_peer(self, group: str) -> AbstractSet[Key]:
         """Return the SecurityGroups whose rules name a group as a peer, which may include that group."""
 
-    def memoized(self, compute: Callable[[InventoryView, A], R], argument: A) -> R:
+    def memoized[A: Hashable, R](self, compute: Callable[[InventoryView, A], R], argument: A) -> R:
         """Return the result of a function, which is kept until an object changes."""
 
     def lowest_free(self, network: Key, ranges: Iterable[Range]) -> int | None:
@@ -230,7 +227,7 @@ class _Indexed(ABC):
 
     # Queries.
 
-    def spec(self, kind: type[S], name: str | None) -> S | None:
+    def spec[S: Spec](self, kind: type[S], name: str | None) -> S | None:
         declared = self.get(Key(kind.__name__, name)) if name else None
         return declared.spec if declared and isinstance(declared.spec, kind) else None
 
@@ -261,7 +258,7 @@ class _Indexed(ABC):
     def groups_with_peer(self, group: str) -> AbstractSet[Key]:
         return self._members((PEER, group))
 
-    def memoized(self, compute: Callable[[InventoryView, A], R], argument: A) -> R:
+    def memoized[A: Hashable, R](self, compute: Callable[[InventoryView, A], R], argument: A) -> R:
         if (compute, argument) not in self._results:
             self._results[compute, argument] = compute(self, argument)
         return cast("R", self._results[compute, argument])

@@ -1,14 +1,11 @@
 """What the two ends of connection replication know about one gateway port's entries, as lines. Pure."""
 
 from collections.abc import Hashable, Iterable, Iterator
-from typing import Generic, TypeVar
 
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 _SHARDS = 251
 
 
-class ShardedDict(Generic[K, V]):
+class ShardedDict[K: Hashable, V]:
     """A dictionary for millions of keys, on which no single operation takes long.
 
     An iteration yields every key that exists throughout, once. It may yield keys that were removed meanwhile.

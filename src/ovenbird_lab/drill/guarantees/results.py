@@ -9,7 +9,6 @@ import os
 from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
-from typing import TypeVar
 
 from ovenbird.model.errors import UserError
 from ovenbird.process.atomic_file import write_atomically
@@ -19,7 +18,6 @@ from ovenbird_lab.drill.guarantees.page import markdown
 from ovenbird_lab.drill.guarantees.table import Attempt, Case, Cell, Impact, Layout
 
 RESULTS, ORDINARY_RESULTS, PAGE = "guarantees.jsonl", "ordinary-events.jsonl", "what-survives-what.md"
-T = TypeVar("T", Cell, ordinary.Cell)
 
 
 def read_cells(folder: Path) -> list[Cell]:
@@ -33,7 +31,7 @@ def page_of(folder: Path) -> str:
     return markdown(read_cells(folder), section(events) if events else "")
 
 
-def _read(file: Path, parse: Callable[[str], T]) -> list[T]:
+def _read[T: (Cell, ordinary.Cell)](file: Path, parse: Callable[[str], T]) -> list[T]:
     lines = file.read_text(encoding="utf-8-sig", errors="replace").splitlines() if file.exists() else []
     cells = []
     for number, line in enumerate(lines, 1):
@@ -60,7 +58,7 @@ def publish(cells: Collection[Cell | ordinary.Cell], folder: Path) -> Path:
     return folder / PAGE
 
 
-def _merge(file: Path, parse: Callable[[str], T], cells: Collection[T]) -> None:
+def _merge[T: (Cell, ordinary.Cell)](file: Path, parse: Callable[[str], T], cells: Collection[T]) -> None:
     if cells:
         merged = {cell.case.name: cell for cell in _read(file, parse)}
         for cell in cells:

@@ -1,7 +1,6 @@
 """What the observers of a run saw of the databases, and when they could not see them. Pure."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Generic, TypeVar
 
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap, Record
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, MEMBER_WATCHED, Event, RunRecord, Write
@@ -90,10 +89,7 @@ def commits(writes: Sequence[Write], timeline: Iterable[Event]) -> Record:
     )
 
 
-T = TypeVar("T")
-
-
-class MergedHistory(Generic[T]):
+class MergedHistory[T]:
     """The successive states of one value, in log order.
 
     Every member shows a prefix of the same log, so a state is new only if it goes beyond the known history. A lagging

@@ -7,7 +7,6 @@ are replaced. The output is deterministic.
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from markupsafe import Markup, escape
 
@@ -54,10 +53,9 @@ FORBIDDEN = re.compile("[^\t\n\x20-\x7e\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010
 VOID = frozenset({"path", "rect", "line", "circle"})
 
 Child = str | Iterable[str]
-T = TypeVar("T")
 
 
-def cleaned(value: T) -> T | str:
+def cleaned[T](value: T) -> T | str:
     """Replace invalid characters in a string. `Markup` and non-string values are returned unchanged."""
     if isinstance(value, str) and not isinstance(value, Markup):
         return FORBIDDEN.sub("\N{REPLACEMENT CHARACTER}", value)

@@ -10,7 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError
@@ -23,8 +23,6 @@ from ovenbird_lab.drill.run.phases import Phases
 from ovenbird_lab.drill.watch.observers import HasTestbed, arp_arguments, arp_command, node_of
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
-
-T = TypeVar("T")
 
 EQUAL_S = 10.0
 AUDIT_S = 10.0
@@ -226,7 +224,7 @@ def _members(wire: Any) -> list[Any]:
     return list(wire[1]) if isinstance(wire, list) and wire[0] == "set" else [wire]
 
 
-def _try_request(request: Callable[[], T]) -> T | None:
+def _try_request[T](request: Callable[[], T]) -> T | None:
     try:
         return request()
     except OvenbirdError:

@@ -18,7 +18,6 @@ claimed in the meantime are muted.
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from ovenbird.plan.gateways.hysteresis import held_since
 
@@ -42,8 +41,6 @@ HEARD_S = 2.5
 
 STALE_AFTER_S = 0.7
 """How long another gateway must have claimed an address. The senders have switched to it by then."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,7 +164,7 @@ def _evaluate_recovery(
     return replace(state, back_since_s=back_since_s, settled_since_s=settled_since_s)
 
 
-def muted(known: frozenset[T], served: frozenset[T], before: frozenset[T], state: Isolation) -> frozenset[T]:
+def muted[T](known: frozenset[T], served: frozenset[T], before: frozenset[T], state: Isolation) -> frozenset[T]:
     """Return the known addresses to mute. `served` has those that the local flows answer for."""
     if not state.restricted:
         return frozenset()
@@ -179,7 +176,7 @@ def muted(known: frozenset[T], served: frozenset[T], before: frozenset[T], state
     return known - trusted
 
 
-def stale_addresses(
+def stale_addresses[T](
     served: Collection[T], elsewhere: Collection[T], works: bool, before_s: Mapping[T, float], now_s: float
 ) -> dict[T, float]:
     """Return the addresses that only stale flows serve here, each with the time another gateway claimed it.

@@ -11,14 +11,13 @@ import math
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
-from typing import Generic
 
 from ovenbird.model.reports.facts import State
 from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.gateway_host.budget import Bucket, shares
 from ovenbird.plan.gateway_host.probes.loss import LossWindow
 from ovenbird.plan.gateway_host.probes.messages import POLICED_RATE, Experience
-from ovenbird.plan.gateway_host.probes.probed_hop import FAILURE_THRESHOLD, Address, NextHop, Probe, Subject
+from ovenbird.plan.gateway_host.probes.probed_hop import FAILURE_THRESHOLD, NextHop, Probe, Subject
 
 SUCCESS_THRESHOLD = 3
 """The consecutive replies after which it is up again."""
@@ -50,7 +49,7 @@ RESERVED_PROBES = 3
 """This much of the peak is kept for the sentinel and its witnesses."""
 
 
-class Prober(Generic[Address]):
+class Prober[Address]:
     """The next hops of one interface. Call `tick` every `pause_s`, and after `hear`.
 
     A call sends each next hop at most one probe, so a host that calls it less often probes more slowly.

@@ -4,20 +4,17 @@ import math
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 from zlib import crc32
 
 from ovenbird.model.reports.facts import State
 from ovenbird.plan.gateway_host.probes.loss import LossWindow
-
-Address = TypeVar("Address")
 
 FAILURE_THRESHOLD = 5
 """The fewest consecutive misses after which a next hop is down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Subject(Generic[Address]):
+class Subject[Address]:
     """A next hop to probe."""
 
     target: Address
@@ -40,7 +37,7 @@ class Probe:
 
 
 @dataclass(slots=True, eq=False)
-class NextHop(Generic[Address]):
+class NextHop[Address]:
     """The probes of one next hop."""
 
     name: str
