@@ -239,7 +239,7 @@ async def run(made: Lab, sizes: list[int], rounds: int, plot: Path | None) -> No
             found[ports] = await bench.measure(before, ports)
             print_lines(ports, found[ports])
             if plot:
-                plot.write_text(growth_plot(found), encoding="utf-8")
+                plot.write_text(growth_plot(found))
             before = ports
         following.cancel()
 

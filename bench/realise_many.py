@@ -71,8 +71,8 @@ def cpu_by_kind(pids: Iterable[int]) -> Counter[str]:
     used = Counter[str]()
     for pid in pids:
         with suppress(OSError):  # it has exited
-            command = Path(f"/proc/{pid}/cmdline").read_text("utf-8")
-            fields = Path(f"/proc/{pid}/stat").read_text("utf-8").rpartition(")")[2].split()
+            command = Path(f"/proc/{pid}/cmdline").read_text()
+            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
             if kind := next((kind for part, kind in KINDS if part in command), ""):
                 used[kind] += int(fields[11]) + int(fields[12])
     return used

@@ -13,7 +13,7 @@ BY_FILE = re.compile(r"[\w/-]+\.md\b(?:#[\w-]+)?")
 def messages() -> Iterator[tuple[Path, str]]:
     """Yield the strings that users may see: all except docstrings, but including the help of commands."""
     for path in sorted((ROOT / "src/ovenbird").rglob("*.py")):
-        text = path.read_text("utf-8")
+        text = path.read_text()
         if ".md" not in text and "ovenbird docs" not in text:
             continue
         nodes = list(ast.walk(ast.parse(text)))
@@ -33,6 +33,6 @@ def _is_command(node: ast.AST) -> bool:
 def references() -> set[str]:
     """Return every referenced page and section, in a form that `ovenbird docs` accepts."""
     files = [path for name in ("packaging", "examples") for path in (ROOT / name).rglob("*") if path.is_file()]
-    texts = [text for _, text in messages()] + [path.read_text("utf-8") for path in files if path.suffix != ".pyc"]
+    texts = [text for _, text in messages()] + [path.read_text() for path in files if path.suffix != ".pyc"]
     named = {one for text in texts for one in (*BY_COMMAND.findall(text), *BY_FILE.findall(text))}
     return {one.removeprefix("/usr/share/doc/ovenbird/") for one in named}

@@ -164,7 +164,7 @@ class RaftDatabase:
             if member.process is None:
                 member.start()
         self.wait_settled(self.members)
-        tables = json.loads(self.schema.read_text("utf-8"))["tables"]
+        tables = json.loads(self.schema.read_text())["tables"]
         deletion = json.dumps([self.name, *({"op": "delete", "table": table, "where": []} for table in tables)])
         results = json.loads(run("ovsdb-client", "transact", self.leader().remote, deletion))
         assert all("count" in result for result in results), results

@@ -17,5 +17,5 @@ class DescriptionHook(MetadataHookInterface):
 
     def update(self, metadata: dict[str, Any]) -> None:
         """Drop the images, and keep the text of the links."""
-        text = re.sub(f"!{_RELATIVE}\n*", "", Path(self.root, "README.md").read_text("utf-8"))
+        text = re.sub(f"!{_RELATIVE}\n*", "", Path(self.root, "README.md").read_text())
         metadata["readme"] = {"content-type": "text/markdown", "text": re.sub(_RELATIVE, r"\1", text)}

@@ -47,7 +47,7 @@ def _install(site: Path) -> None:
 
 def oldest_libc(site: Path) -> str:
     """Return the oldest glibc version that all of these libraries support."""
-    wheels = [re.findall(r"manylinux_2_(\d+)_", path.read_text("utf-8")) for path in site.glob("*.dist-info/WHEEL")]
+    wheels = [re.findall(r"manylinux_2_(\d+)_", path.read_text()) for path in site.glob("*.dist-info/WHEEL")]
     return f"2.{max((min(map(int, minors)) for minors in wheels if minors), default=17)}"
 
 
@@ -77,5 +77,5 @@ def licenses(site: Path) -> Iterator[str]:
 
 
 def _license(file: Path) -> str:
-    text = file.read_text("utf-8").strip()
+    text = file.read_text().strip()
     return APACHE if text.split()[:4] == ["Apache", "License", "Version", "2.0,"] else text

@@ -89,7 +89,7 @@ def contact() -> tuple[str, str]:
 
 
 def _project() -> Any:
-    return tomllib.loads((CHECKOUT / "pyproject.toml").read_text("utf-8"))["project"]
+    return tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
 
 
 def _maintainer() -> str:
@@ -136,8 +136,8 @@ def _install_python(build: Build) -> None:
     shutil.copytree(build.libraries, site, dirs_exist_ok=True)
     shutil.rmtree(site / "bin", ignore_errors=True)
     for record in site.glob("*.dist-info/RECORD"):  # the deleted scripts named the Python that installed them
-        lines = record.read_text("utf-8").splitlines(keepends=True)
-        record.write_text("".join(line for line in lines if not line.startswith("../")), "utf-8")
+        lines = record.read_text().splitlines(keepends=True)
+        record.write_text("".join(line for line in lines if not line.startswith("../")))
     with zipfile.ZipFile(build.wheel) as archive:
         archive.extractall(site)
 
@@ -184,7 +184,7 @@ def _size_kib(path: Path) -> int:
 
 
 def _debian(name: str) -> str:
-    return (CHECKOUT / "packaging" / "debian" / name).read_text("utf-8")
+    return (CHECKOUT / "packaging" / "debian" / name).read_text()
 
 
 def _run(*words: str | Path) -> str:

@@ -60,10 +60,10 @@ def cut(root: Path, number: str, now: datetime) -> None:
     current, changelog = version.release_number(root), root / "CHANGELOG.md"
     if not re.fullmatch(r"(0|[1-9]\d*)(\.(0|[1-9]\d*)){2}", number) or _parts(number) <= _parts(current):
         raise click.ClickException(f"{number} cannot follow {current}: use a greater number of the form 1.2.3")
-    text = changelog.read_text("utf-8")
+    text = changelog.read_text()
     if _UNRELEASED not in text:
         raise click.ClickException(f"CHANGELOG.md has no section `{_UNRELEASED}`: describe the changes there first")
-    changelog.write_text(text.replace(_UNRELEASED, f"## [{number}] - {now:%Y-%m-%d}", 1), "utf-8")
+    changelog.write_text(text.replace(_UNRELEASED, f"## [{number}] - {now:%Y-%m-%d}", 1))
     version.record_release(root, number, now)
 
 
@@ -78,11 +78,11 @@ def _build(files: Path, work: Path, key: str | None) -> None:
     (files / "apt").mkdir()
     _index(Path(shutil.move(package.build_package(wheel, work), files / "apt")), key)
     bundled = (f"{name} {number}\n" for name, number in libraries.versions(libraries.installed()))
-    (files / "bundled-libraries.txt").write_text("".join(bundled), "utf-8")
+    (files / "bundled-libraries.txt").write_text("".join(bundled))
     if key is not None:
-        (files / KEY_FILE).write_text(_gpg("--armor", "--export", key), "utf-8")
+        (files / KEY_FILE).write_text(_gpg("--armor", "--export", key))
     paths = sorted(path for path in files.rglob("*") if path.is_file())
-    (files / CHECKSUMS).write_text("".join(f"{_sha256(path)}  {path.relative_to(files)}\n" for path in paths), "utf-8")
+    (files / CHECKSUMS).write_text("".join(f"{_sha256(path)}  {path.relative_to(files)}\n" for path in paths))
     if key is not None:
         _gpg("--local-user", key, "--armor", "--detach-sign", files / CHECKSUMS)
 
@@ -92,10 +92,10 @@ def _index(deb: Path, key: str | None) -> None:
     control = subprocess.run(["dpkg-deb", "--field", deb], stdout=subprocess.PIPE, text=True, check=True, timeout=60)
     text = f"{control.stdout}Filename: ./{deb.name}\nSize: {deb.stat().st_size}\nSHA256: {_sha256(deb)}\n"
     plain, packed, release = (deb.with_name(name) for name in ("Packages", "Packages.gz", "Release"))
-    plain.write_text(text, "utf-8")
+    plain.write_text(text)
     packed.write_bytes(gzip.compress(text.encode(), mtime=0))
     sums = "".join(f" {_sha256(path)} {path.stat().st_size} {path.name}\n" for path in (plain, packed))
-    release.write_text(f"Origin: Ovenbird\nDate: {format_datetime(version.build_time())}\nSHA256:\n{sums}", "utf-8")
+    release.write_text(f"Origin: Ovenbird\nDate: {format_datetime(version.build_time())}\nSHA256:\n{sums}")
     if key is not None:
         _gpg("--local-user", key, "--output", deb.with_name("InRelease"), "--clearsign", release)
 

@@ -30,4 +30,4 @@ def _budget(budget: Budget) -> str:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(with_current_table(PAGE.read_text("utf-8")), "utf-8")
+    PAGE.write_text(with_current_table(PAGE.read_text()))

@@ -52,13 +52,13 @@ def build_time(root: Path = CHECKOUT) -> datetime:
 
 def release_number(root: Path) -> str:
     """Return the number of the last release."""
-    (number,) = _ASSIGNMENT.findall((root / _MODULE).read_text("utf-8"))
+    (number,) = _ASSIGNMENT.findall((root / _MODULE).read_text())
     return str(number)
 
 
 def release_time(root: Path) -> datetime | None:
     """Return when these sources were made a release, or None if they are not one."""
-    words = (root / _RECORD).read_text("utf-8").split() if (root / _RECORD).exists() else []
+    words = (root / _RECORD).read_text().split() if (root / _RECORD).exists() else []
     if not words or words[-1] != _digest(root):
         return None
     return datetime.strptime(words[1], TIME_FORMAT).replace(tzinfo=UTC)
@@ -67,8 +67,8 @@ def release_time(root: Path) -> datetime | None:
 def record_release(root: Path, number: str, now: datetime) -> None:
     """Give the sources this number, and record them as that release."""
     module = root / _MODULE
-    module.write_text(_ASSIGNMENT.sub(f'__version__ = "{number}"', module.read_text("utf-8")), "utf-8")
-    (root / _RECORD).write_text(f"{number} {now:{TIME_FORMAT}} {_digest(root)}\n", "utf-8")
+    module.write_text(_ASSIGNMENT.sub(f'__version__ = "{number}"', module.read_text()))
+    (root / _RECORD).write_text(f"{number} {now:{TIME_FORMAT}} {_digest(root)}\n")
 
 
 def _digest(root: Path) -> str:
@@ -127,8 +127,8 @@ class VersionHook(BuildHookInterface):  # type: ignore[type-arg]
         self._directory = tempfile.TemporaryDirectory()
         if version != "editable":
             module = Path(self._directory.name, "__init__.py")
-            text = Path(self.root, _MODULE).read_text("utf-8")
-            module.write_text(_ASSIGNMENT.sub(f'__version__ = "{self.metadata.version}"', text), "utf-8")
+            text = Path(self.root, _MODULE).read_text()
+            module.write_text(_ASSIGNMENT.sub(f'__version__ = "{self.metadata.version}"', text))
             build_data["force_include"][str(module)] = "ovenbird/__init__.py"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:

@@ -28,7 +28,7 @@ def manifests(page: str) -> Iterator[tuple[int, str]]:
 EXAMPLES = [
     (f"{path.relative_to(DOCS)}:{line}", text)
     for path in sorted(DOCS.rglob("*.md"))
-    for line, text in manifests(path.read_text(encoding="utf-8"))
+    for line, text in manifests(path.read_text())
 ]
 
 

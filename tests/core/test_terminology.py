@@ -32,7 +32,7 @@ FILES = [
 
 @pytest.fixture(scope="module")
 def texts():
-    return {path.relative_to(ROOT): path.read_text("utf-8") for path in FILES}
+    return {path.relative_to(ROOT): path.read_text() for path in FILES}
 
 
 @pytest.mark.parametrize("phrase", STANDARD_TERMS)

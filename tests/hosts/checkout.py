@@ -24,7 +24,7 @@ def copy_checkout(disk: Path) -> None:
     shutil.copytree(CHECKOUT, disk / PLACE.lstrip("/"), ignore=shutil.ignore_patterns(*NOT_COPIED))
     shutil.copytree(wheels(), disk / _WHEELS.lstrip("/"))
     (disk / "etc").mkdir(exist_ok=True)
-    (disk / "etc/pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {_WHEELS}\n", encoding="utf-8")
+    (disk / "etc/pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {_WHEELS}\n")
 
 
 def copy_interpreter(place: Path) -> None:

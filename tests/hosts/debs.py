@@ -41,7 +41,7 @@ def _build_commit(commit: str, release: str, package: Path) -> None:
     assert archive.returncode == 0, f"{archive.stderr.decode()}: a shallow clone needs `git fetch --unshallow`"
     with tempfile.TemporaryDirectory(dir=CACHE) as work:
         subprocess.run(["tar", "--extract", "--directory", work], input=archive.stdout, check=True, timeout=120)
-        Path(work, "scripts/setup").write_text("#!/bin/sh\n", encoding="utf-8")  # this checkout's tools will do
+        Path(work, "scripts/setup").write_text("#!/bin/sh\n")  # this checkout's tools will do
         Path(work, ".venv").symlink_to(CHECKOUT / ".venv")
         environment = os.environ | _FAST | {"PYTHONPATH": f"{work}/src"}
         subprocess.run([f"{work}/scripts/package"], check=True, timeout=3000, env=environment)

@@ -111,7 +111,7 @@ class Pings:
     log: Path
 
     def _replies(self) -> list[tuple[float, int]]:
-        found = re.findall(r"^\[([\d.]+)\] \d+ bytes.*icmp_seq=(\d+)", self.log.read_text("utf-8"), re.MULTILINE)
+        found = re.findall(r"^\[([\d.]+)\] \d+ bytes.*icmp_seq=(\d+)", self.log.read_text(), re.MULTILINE)
         return [(float(at_s), int(number)) for at_s, number in found]
 
     def has_flowed_since(self, since_s: float) -> bool:

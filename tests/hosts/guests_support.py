@@ -68,6 +68,6 @@ DOMAIN = """
 
 def documented_domain() -> str:
     """Return the guest's libvirt definition, with the interface from the manual."""
-    manual = (CHECKOUT / "docs/how-to/workloads.md").read_text("utf-8")
+    manual = (CHECKOUT / "docs/how-to/workloads.md").read_text()
     (interface,) = re.findall(r"<interface.*?</interface>", manual, re.DOTALL)
     return DOMAIN.format(interface=interface.replace("virtio", "e1000"))

@@ -164,8 +164,8 @@ def _accept_dates(release: str, root: Path) -> list[list[str]]:
 
 def required_packages() -> list[str]:
     """Return the packages that scripts/setup installs, and those that Ovenbird's own package depends on."""
-    setup = (CHECKOUT / "scripts" / "setup").read_text(encoding="utf-8").replace("\\\n", "")
-    control = (CHECKOUT / "packaging" / "debian" / "control").read_text(encoding="utf-8")
+    setup = (CHECKOUT / "scripts" / "setup").read_text().replace("\\\n", "")
+    control = (CHECKOUT / "packaging" / "debian" / "control").read_text()
     found = [re.search(r'^PACKAGES="(.*)"', setup, re.M), re.search(r"^Depends: @PYTHON@, (.*)", control, re.M)]
     # Alternative dependencies are left to apt: the packages of scripts/setup pull in one of them.
     lists = (re.sub(r", [^,]*\|[^,]*", "", one[1]) for one in found if one is not None)

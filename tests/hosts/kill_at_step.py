@@ -14,7 +14,7 @@ from ovenbird.cli.main import main
 
 log = Path(sys.argv.pop(1))
 log.touch()
-passed = log.read_text("utf-8").splitlines()
+passed = log.read_text().splitlines()
 
 
 def step_of(event: str, arguments: tuple) -> str:
@@ -29,7 +29,7 @@ def step_of(event: str, arguments: tuple) -> str:
 
 def kill_at_new_step(event: str, arguments: tuple) -> None:
     if (step := step_of(event, arguments)) and step not in passed:
-        log.write_text("".join(f"{each}\n" for each in (*passed, step)), "utf-8")
+        log.write_text("".join(f"{each}\n" for each in (*passed, step)))
         os.kill(os.getpid(), signal.SIGKILL)
 
 

@@ -57,10 +57,10 @@ def save_journals(folder: Path, machines: Iterable[Machine] = _MACHINES) -> bool
         name = machine.name if is_unique else f"{machine.name}-{machine.address}"
         with suppress(OvenbirdError, AssertionError):  # it is frozen, or not up yet
             journal = machine.run("journalctl", "--no-pager", "--output=short-iso-precise", timeout_s=20).stdout
-            (folder / f"{name}.log").write_text(journal, encoding="utf-8")
+            (folder / f"{name}.log").write_text(journal)
             files = "/var/log/ovn/ovn-controller.log", "/var/log/openvswitch/ovs-vswitchd.log"
             daemons = machine.run("tail", "--lines=5000", *files, timeout_s=20).stdout  # Debian's units log only there
-            (folder / f"{name}-daemons.log").write_text(daemons, encoding="utf-8")
+            (folder / f"{name}-daemons.log").write_text(daemons)
     return bool(running)
 
 
@@ -120,7 +120,7 @@ class Machine:
 
     def write(self, path: str, text: str) -> None:
         """Write a file to the disk. The machine must be powered off."""
-        self.place(path).write_text(text, encoding="utf-8")
+        self.place(path).write_text(text)
 
     def place(self, path: str) -> Path:
         """Return the path of a file on the disk, and create its directory. The machine must be powered off."""
@@ -260,7 +260,7 @@ class Machine:
     def read(self, path: str) -> str:
         """Return the content of a file, or "" if it is missing. This is faster than running a command."""
         try:
-            return self.path(path).read_text(encoding="utf-8")
+            return self.path(path).read_text()
         except OSError:
             return ""
 
@@ -296,7 +296,7 @@ class Machine:
         return None
 
     def _console_tail(self) -> str:
-        return (self._directory / "console.log").read_text(encoding="utf-8", errors="replace")[-2000:]
+        return (self._directory / "console.log").read_text(errors="replace")[-2000:]
 
 
 def _is_removed(cgroup: Path) -> bool:

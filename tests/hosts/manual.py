@@ -48,7 +48,7 @@ class Command:
 
 def commands(page: str, heading: str) -> list[Command]:
     """Return the commands of a section and its subsections."""
-    text = (CHECKOUT / "docs" / page).read_text("utf-8")
+    text = (CHECKOUT / "docs" / page).read_text()
     start = re.search(rf"^(##+) {re.escape(heading)}\n", text, re.MULTILINE)
     assert start is not None, f"{page} has no heading {heading!r}"
     section = re.split(rf"(?m)^#{{2,{len(start[1])}}} ", text[start.end() :])[0]

@@ -98,7 +98,7 @@ def boot(host: Machine) -> None:
 
 def interruptions(host: Machine, *arguments: str) -> Iterator[str]:
     """Run a command again and again, kill it one step later each time, and yield that step, until it succeeds."""
-    script, log = Path(__file__).with_name("kill_at_step.py").read_text("utf-8"), "/root/steps"
+    script, log = Path(__file__).with_name("kill_at_step.py").read_text(), "/root/steps"
     host.do("rm", "-f", log)
     for count in range(MAX_STEPS):
         done = host.run("/usr/lib/ovenbird/bin/python3", "-I", "-c", script, log, *arguments, timeout_s=300)

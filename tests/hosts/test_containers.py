@@ -66,7 +66,7 @@ END
 incus image import /srv/image.tar.gz --alias small
 """
 """Creates a minimal system that only runs a DHCP client, as an Incus image and as an LXC configuration."""
-DOCUMENT = (CHECKOUT / "docs/how-to/workloads.md").read_text(encoding="utf-8")
+DOCUMENT = (CHECKOUT / "docs/how-to/workloads.md").read_text()
 
 
 @pytest.fixture(scope="module")

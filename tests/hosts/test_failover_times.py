@@ -143,7 +143,7 @@ def record(setting: str, sure_s: float, ours: list[float], stocks: list[float] |
     """Save the measurements for `ovenbird drill figures reports/failover`."""
     REPORT.mkdir(parents=True, exist_ok=True)
     file = REPORT / FILE
-    known = json.loads(file.read_text("utf-8")) if file.exists() else {}
+    known = json.loads(file.read_text()) if file.exists() else {}
     known[setting] = {
         "date": datetime.now(UTC).date().isoformat(),
         "machine": this_machine(),
@@ -153,7 +153,7 @@ def record(setting: str, sure_s: float, ours: list[float], stocks: list[float] |
         "ours_s": [round(each, 2) for each in ours],
         "stock_s": [round(each, 2) for each in stocks or []],
     }
-    file.write_text(json.dumps(known, indent=1), "utf-8")
+    file.write_text(json.dumps(known, indent=1))
 
 
 def check(ours: list[float], sure_s: float) -> None:

@@ -44,7 +44,7 @@ class Balanced:
 @pytest.fixture(scope="module")
 def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
     """HAProxy on the upstream host, with the configuration from the manual."""
-    manual = (CHECKOUT / "docs" / "how-to" / "two-hosts.md").read_text("utf-8")
+    manual = (CHECKOUT / "docs" / "how-to" / "two-hosts.md").read_text()
     found = re.search(r"```haproxy\n(.*?)```", manual, re.S)
     assert found is not None
     file = disks / "haproxy.cfg"

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
 def test_debian_13_has_each_agent_in_the_package_named_for_it() -> None:
     for program, package in PACKAGES.items():
-        assert f"bin/{program}\n" in (root() / f"var/lib/dpkg/info/{package}.list").read_text("utf-8")
+        assert f"bin/{program}\n" in (root() / f"var/lib/dpkg/info/{package}.list").read_text()
 
 
 async def test_installed_agent_needs_no_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -62,9 +62,9 @@ def stop_northbound(machine: Machine) -> None:
 
 
 def test_every_section_with_commands_has_a_test() -> None:
-    source = "".join(Path(__file__).with_stem(name).read_text("utf-8") for name in ("test_manual", "test_release"))
+    source = "".join(Path(__file__).with_stem(name).read_text() for name in ("test_manual", "test_release"))
     for name, page in (("INSTALL", INSTALL), ("RECOVERY", RECOVERY)):
-        for section in re.split(r"(?m)^## ", (CHECKOUT / "docs" / page).read_text("utf-8")):
+        for section in re.split(r"(?m)^## ", (CHECKOUT / "docs" / page).read_text()):
             heading = section.partition("\n")[0]
             assert "```sh" not in section or f'follow({name}, "{heading}")' in source, heading
 

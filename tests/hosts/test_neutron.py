@@ -138,7 +138,7 @@ def test_ports_are_created_while_the_database_leader_loses_power(site: Site) -> 
 
 def test_metadata_agent_identifies_an_instance(site: Site) -> None:
     host = site["h3"]
-    settings = re.search(r"```ini\n(.*?)```", (CHECKOUT / "docs" / PAGE).read_text("utf-8"), re.DOTALL)[1]
+    settings = re.search(r"```ini\n(.*?)```", (CHECKOUT / "docs" / PAGE).read_text(), re.DOTALL)[1]
     host.path("/etc/neutron/metadata.ini").write_text(METADATA_AGENT + settings)
     host.do("systemd-run", "--collect", "--unit=nova", "python3", "-c", NOVA)
     agent = ("neutron-ovn-metadata-agent", "--config-file=/etc/neutron/metadata.ini")

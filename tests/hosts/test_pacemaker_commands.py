@@ -48,11 +48,11 @@ def test_fencing_configured_by_the_operator_is_kept(tmp_path: Path) -> None:
 def cib_after(commands: list[str], before: str, directory: Path) -> str:
     """Run commands against a CIB in /x/cib.xml, and return the resulting CIB."""
     file = directory / "cib.xml"
-    file.write_text(before, "utf-8")
+    file.write_text(before)
     root = root_with("bookworm", *TOOLS)
     inside = ("systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", "--volatile=overlay")
     words = [*inside, "--private-network", f"--directory={root}", f"--bind={directory}:/x", "sh", "-c"]
     done = subprocess.run([*words, "\n".join(commands)], capture_output=True, text=True, timeout=300, check=False)
-    cib = file.read_text("utf-8")
+    cib = file.read_text()
     assert cib != before, done.stdout + done.stderr
     return cib

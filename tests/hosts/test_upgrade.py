@@ -117,7 +117,7 @@ class OutageMonitor:
         self._from_outside.send_signal(signal.SIGINT)
         self._from_outside.wait(timeout=10)
         output = {name: machine.do("cat", f"/run/{name}") for name, machine in self._machines.items()}
-        output["to a floating IP"] = self._inward.read_text(encoding="utf-8")
+        output["to a floating IP"] = self._inward.read_text()
         output["changes"] = declared = self._declarer.do("cat", "/run/declared")
         there = self._declarer.do("ovenbird", "get", "networks", "-o", "json")
         lost = [line.split()[-1] for line in declared.splitlines() if f'"{line.split()[-1]}"' not in there]
@@ -211,4 +211,4 @@ def record(impacts: list[dict[str, Any]]) -> None:
     versions = {"ovn": "23.03.1 to 25.03.0", "openvswitch": "3.1.0 to 3.5.0"}
     day = datetime.now(UTC).date().isoformat()
     found = {"date": day, "machine": this_machine(), "versions": versions, "hosts": impacts}
-    (REPORT / FILE).write_text(json.dumps(found, indent=1), encoding="utf-8")
+    (REPORT / FILE).write_text(json.dumps(found, indent=1))

@@ -66,9 +66,7 @@ def main() -> int:
         checkout = Path(work, "checkout")
         _copy_checkout(checkout)
         _stamp(checkout)
-        (checkout / ".job").write_text(
-            _JOB.format(read=_READ_BEFORE, command=shlex.join(sys.argv[1:])), encoding="utf-8"
-        )
+        (checkout / ".job").write_text(_JOB.format(read=_READ_BEFORE, command=shlex.join(sys.argv[1:])))
         disk = _image(Path(work, "checkout.img"), checkout, "4G")
         try:
             return _run(system, disk, Path(work, "console.log"))
@@ -78,8 +76,8 @@ def main() -> int:
 
 def _system() -> Path:
     """Return a directory with the kernel, its initrd and the system disk, and create it if necessary."""
-    parts = [_INSIDE, _INIT.read_text(encoding="utf-8"), root_of(RELEASE).name, interpreter.directory().name]
-    parts += [(CHECKOUT / name).read_text(encoding="utf-8") for name in ("requirements.txt", "pyproject.toml")]
+    parts = [_INSIDE, _INIT.read_text(), root_of(RELEASE).name, interpreter.directory().name]
+    parts += [(CHECKOUT / name).read_text() for name in ("requirements.txt", "pyproject.toml")]
     made = CACHE / f"kernel-{hashlib.sha256(''.join(parts).encode()).hexdigest()[:12]}"
     if made.exists():
         return made
@@ -92,7 +90,7 @@ def _system() -> Path:
     _copy_checkout(root / "srv/ovenbird")
     shutil.copytree(wheels(), root / "srv/wheels")
     copy_interpreter(root / PYTHON_HOME.lstrip("/"))
-    (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /srv/wheels\n", encoding="utf-8")
+    (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /srv/wheels\n")
     shutil.copy(_INIT, root / "sbin/kernel-init")
     (root / "sbin/kernel-init").chmod(0o755)
     certificates = "/etc/ssl/certs/ca-certificates.crt"
@@ -121,8 +119,8 @@ def _stamp(checkout: Path) -> None:
         timeout=60,
     ).stdout.strip()
     module = checkout / "src/ovenbird/__init__.py"
-    text = module.read_text(encoding="utf-8")
-    module.write_text(re.sub(r'(__version__ = "[^"]+)', rf"\1+{commit or 'unknown'}", text), encoding="utf-8")
+    text = module.read_text()
+    module.write_text(re.sub(r'(__version__ = "[^"]+)', rf"\1+{commit or 'unknown'}", text))
     _step(sys.executable, "-m", "compileall", "-q", str(checkout / "src"), str(checkout / "tests"))
 
 
@@ -165,7 +163,7 @@ def _run(system: Path, disk: Path, console: Path) -> int:
             print(line, end="", flush=True)  # noqa: T201
             status = re.fullmatch(r"exit status (\d+)\s*", line) or status
     if status is None:
-        print(console.read_text(encoding="utf-8", errors="replace")[-3000:], file=sys.stderr)  # noqa: T201
+        print(console.read_text(errors="replace")[-3000:], file=sys.stderr)  # noqa: T201
         return 1
     return int(status[1])
 

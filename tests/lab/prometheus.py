@@ -26,11 +26,11 @@ def configure(lab: Lab, watcher: Node, shorten: Callable[[str], str]) -> None:
     (directory / "ovenbird-token").write_text("secret\n", encoding="ascii")
     (directory / "ovenbird-ca.pem").write_text(watcher.path("/etc/ovenbird/tls/ca.pem").read_text())
     targets = json.dumps([f"{host.address}:6660" for host in lab.spec.cluster().hosts])
-    written = (EXAMPLES / "prometheus.yaml").read_text(encoding="utf-8")
+    written = (EXAMPLES / "prometheus.yaml").read_text()
     written = re.sub(r"targets: \[.*\]", f"targets: {targets}", written)
-    (directory / "prometheus.yml").write_text(re.sub(r"_interval: \d+s", "_interval: 2s", written), encoding="utf-8")
-    alerts = (EXAMPLES / "alerts.yaml").read_text(encoding="utf-8")
-    (directory / "ovenbird-alerts.yaml").write_text(shorten(alerts), encoding="utf-8")
+    (directory / "prometheus.yml").write_text(re.sub(r"_interval: \d+s", "_interval: 2s", written))
+    alerts = (EXAMPLES / "alerts.yaml").read_text()
+    (directory / "ovenbird-alerts.yaml").write_text(shorten(alerts))
 
 
 @contextlib.contextmanager

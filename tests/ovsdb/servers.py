@@ -53,7 +53,7 @@ class OvsdbServer:
         self._own_directory = directory is None
         self.directory = directory or Path(tempfile.mkdtemp(prefix="ovsdb-"))
         self.schema = schema
-        self.database: str = json.loads(schema.read_text(encoding="utf-8"))["name"]
+        self.database: str = json.loads(schema.read_text())["name"]
         self.file = self.directory / "db.db"
         self.socket = self.directory / "db.sock"
         self.ctl = self.directory / "db.ctl"
@@ -173,7 +173,7 @@ class OvsdbCluster:
             home.mkdir()
             create = ("create-cluster", address)
             if index:
-                database = json.loads(schema.read_text(encoding="utf-8"))["name"]
+                database = json.loads(schema.read_text())["name"]
                 create = ("join-cluster", database, address, *addresses[:index])
             self.members.append(OvsdbServer(schema=schema, create=create, directory=home))
 

@@ -137,7 +137,7 @@ def random_transaction(rng: random.Random, replica: Replica, columns: dict[str, 
 async def test_both_clients_agree_after_every_transaction(tmp_path, seed):
     rng = random.Random(seed)
     schema = tmp_path / "oracle.ovsschema"
-    schema.write_text(json.dumps(SCHEMA), encoding="utf-8")
+    schema.write_text(json.dumps(SCHEMA))
     async with (
         OvsdbServer(schema=schema) as server,
         Client("Oracle", [server.unix]) as client,

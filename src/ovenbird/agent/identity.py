@@ -23,7 +23,7 @@ def node_name(layout: Layout, override: str = "") -> str:
     if override:
         return override
     try:
-        return layout.node_file.read_text(encoding="utf-8").strip() or socket.gethostname()
+        return layout.node_file.read_text().strip() or socket.gethostname()
     except FileNotFoundError:
         return socket.gethostname()
 

@@ -24,7 +24,7 @@ class KnownClients:
         self._file = layout.clients_file
         self._stored: dict[str, str] = {}
         with suppress(OSError, ValueError):
-            found = {key: str(text) for key, text in read_object(self._file.read_text("utf-8")).items()}
+            found = {key: str(text) for key, text in read_object(self._file.read_text()).items()}
             self._stored = found if found.get(UUID_MARK) == read_cluster_uuid(layout) else {}
 
     def current(self, marks: Mapping[str, str]) -> tuple[DatabaseClient, ...]:

@@ -48,7 +48,7 @@ def read(reference: str) -> str:
         similar = difflib.get_close_matches(name, known, n=1)
         hint = f'did you mean "{similar[0]}"?' if similar else "`ovenbird docs` lists the pages"
         raise UserError(f'there is no page "{name}"', code="not_found", hint=hint)
-    text = known[name].read_text(encoding="utf-8")
+    text = known[name].read_text()
     found = {"": text} | sections(text)
     if anchor not in found:
         hint = f"its sections are: {', '.join(filter(None, found))}"
@@ -62,7 +62,7 @@ def headings_with(word: str) -> dict[str, str]:
     for name, path in pages().items():
         if name.startswith("adr/"):
             continue
-        for index, (anchor, text) in enumerate(sections(path.read_text(encoding="utf-8")).items()):
+        for index, (anchor, text) in enumerate(sections(path.read_text()).items()):
             if wanted.search(heading := text.partition("\n")[0].lstrip("# ")):
                 found[f"{path.stem}#{anchor}" if index else path.stem] = heading
     return found
@@ -86,7 +86,7 @@ def docs(page: str | None) -> None:
     if page is not None:
         click.echo(read(page).rstrip("\n"))
         return
-    titles = {name: path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ") for name, path in pages().items()}
+    titles = {name: path.read_text().partition("\n")[0].lstrip("# ") for name, path in pages().items()}
     click.echo(wrapped_table(["page", "title"], [[name, title] for name, title in titles.items()]))
 
 
@@ -114,13 +114,13 @@ def example(name: str | None) -> None:
         raise UserError(
             f'example "{name}" does not exist', code="not_found", hint=f"available examples: {', '.join(found)}"
         )
-    click.echo(path.read_text(encoding="utf-8"), nl=False)
+    click.echo(path.read_text(), nl=False)
 
 
 def _summary(path: Path) -> str:
     """Return the first sentence of a file's leading comment."""
     comment = []
-    for line in path.read_text(encoding="utf-8").splitlines():
+    for line in path.read_text().splitlines():
         if not line.startswith("#"):
             break
         comment.append(line.lstrip("# "))

@@ -44,7 +44,7 @@ def known_cluster(layout: Layout) -> Cluster | None:
     if not layout.cached_cluster_file.exists():
         return None
     try:
-        text = layout.cached_cluster_file.read_text("utf-8")
+        text = layout.cached_cluster_file.read_text()
     except PermissionError:
         raise UserError(
             f"reading {layout.cached_cluster_file} requires root", hint="run the command with sudo"

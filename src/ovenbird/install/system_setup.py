@@ -181,21 +181,21 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
     found |= {units / path.name: path for path in sorted([*source.glob("*.service"), *source.glob("*.slice")])}
     found[units / "incus.service.d" / _WAIT_FOR_PEER] = source / "incus.conf"
-    texts = {path: _relocated(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
-    template = (source / "daemon.unit").read_text("utf-8")
-    for line in (source / "daemon.units").read_text("utf-8").splitlines():
+    texts = {path: _relocated(origin.read_text(), python, home) for path, origin in found.items()}
+    template = (source / "daemon.unit").read_text()
+    for line in (source / "daemon.units").read_text().splitlines():
         daemon, description = line.split(maxsplit=1)
         texts[units / unit_of(daemon)] = template.replace("@NAME@", daemon).replace("@DESCRIPTION@", description)
-    left_alone = (source / "left-alone.conf").read_text("utf-8")
-    for line in (source / "left-alone.units").read_text("utf-8").splitlines():
+    left_alone = (source / "left-alone.conf").read_text()
+    for line in (source / "left-alone.units").read_text().splitlines():
         unit, marker = line.split()
         texts[units / f"{unit}.service.d" / _LEFT_ALONE] = left_alone.replace("@FILE@", marker)
     for unit in ("multi-user.target", "ovs-vswitchd.service"):
-        texts[units / f"{unit}.d" / START_SWITCH] = (source / "start-switch.conf").read_text("utf-8")
+        texts[units / f"{unit}.d" / START_SWITCH] = (source / "start-switch.conf").read_text()
     texts[units.with_name(_GENERATORS) / "ovenbird"] = texts[home / "bin" / "conflicting-units"]
     texts[OCF_AGENT] = texts.pop(home / "bin" / "ocf-databases")
-    texts[NEEDRESTART] = (source / "needrestart.conf").read_text("utf-8")
-    texts[LOGROTATE] = (source / "logrotate.conf").read_text("utf-8")
+    texts[NEEDRESTART] = (source / "needrestart.conf").read_text()
+    texts[LOGROTATE] = (source / "logrotate.conf").read_text()
     return texts
 
 
@@ -211,7 +211,7 @@ def started_at_boot(texts: Mapping[Path, str]) -> list[str]:
 
 def dependencies() -> list[str]:
     """Return the dependencies of the Debian package, except Python."""
-    found = re.search(r"^Depends: @PYTHON@, (.*)$", (_source() / "debian" / "control").read_text("utf-8"), re.M)
+    found = re.search(r"^Depends: @PYTHON@, (.*)$", (_source() / "debian" / "control").read_text(), re.M)
     assert found is not None
     return [one.split()[0] for one in found[1].split(",")]
 
@@ -265,7 +265,7 @@ def _is_externally_managed() -> bool:
 
 def _text(path: Path) -> str:
     try:
-        return path.read_text("utf-8")
+        return path.read_text()
     except FileNotFoundError:
         return ""
 
@@ -319,7 +319,7 @@ def _apt(*words: str) -> subprocess.CompletedProcess[str]:
 
 def _script(name: str, *words: str, force: bool = False) -> None:
     """Run one of the Debian package's maintainer scripts."""
-    text = _relocated((_source() / "debian" / name).read_text("utf-8"), sys.executable)
+    text = _relocated((_source() / "debian" / name).read_text(), sys.executable)
     # Debian's systemctl wrappers may be missing, and they track only the units of packages.
     text = text.replace("deb-systemd-invoke", "systemctl").replace("deb-systemd-helper", "true")
     text = f"export OVENBIRD_FORCE=1\n{text}" if force else text

@@ -75,8 +75,8 @@ async def _patch(change: Callable[[str], str]) -> bool:
         return False
     with tempfile.TemporaryDirectory() as directory:
         old, new = Path(directory, "old"), Path(directory, "new")
-        old.write_text(before, "utf-8")
-        new.write_text(after, "utf-8")
+        old.write_text(before)
+        new.write_text(after)
         words = ("crm_diff", "--original", str(old), "--new", str(new), "--no-version")
         difference = await run("sh", "-c", f'"$@" || test $? = {_DIFFERENT}', "sh", *words, timeout_s=_STEP_S)
     await run("cibadmin", "--patch", "--xml-pipe", stdin=difference, timeout_s=_STEP_S)

@@ -164,4 +164,4 @@ async def _is(unit: str, state: str) -> bool:
 
 def read_conf() -> str:
     """Return this host's corosync.conf, which others may have edited, or "" if it has none."""
-    return CONF.read_text("utf-8", errors="replace") if CONF.exists() else ""
+    return CONF.read_text(errors="replace") if CONF.exists() else ""

@@ -167,7 +167,7 @@ def is_certified(layout: Layout, client: JoinClient, *, replace_ca: bool = False
     Raises an OvenbirdError if it has none and the token cannot get it one. With `replace_ca`, the operator confirms
     that this is the host's own cluster even though its CA differs.
     """
-    own, token = layout.node_file.read_text("utf-8").strip(), client.token
+    own, token = layout.node_file.read_text().strip(), client.token
     is_usable, has_other_ca = False, False
     with suppress(OvenbirdError):
         found = inspect_certificate(layout.keys)

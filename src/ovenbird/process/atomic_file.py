@@ -15,7 +15,7 @@ def write_atomically(file: Path, text: str, *, mode: int = PUBLIC, group: int = 
     make_directory(file.parent)
     temporary = file.with_name(f"{file.name}.new")
     temporary.unlink(missing_ok=True)
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as opened:
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as opened:
         os.fchmod(opened.fileno(), mode)  # regardless of the umask
         os.fchown(opened.fileno(), -1, group)
         opened.write(text)
@@ -36,7 +36,7 @@ def copy_atomically(source: Path, file: Path) -> None:
 def read_or_empty(file: Path) -> str:
     """Return the content of a state file, or "" if it has not been written."""
     try:
-        return file.read_text(encoding="utf-8", errors="replace")
+        return file.read_text(errors="replace")
     except FileNotFoundError:
         return ""
 

@@ -166,7 +166,7 @@ def _report(done: list[Finished], junit: Path | None, output: str) -> None:
     from ovenbird_lab.drill.results.junit import junit as junit_text
 
     if junit:
-        junit.write_text(junit_text([(run.meta, run.judged, run.superseded) for run in done]), encoding="utf-8")
+        junit.write_text(junit_text([(run.meta, run.judged, run.superseded) for run in done]))
 
     data = [_run_to_json(run) for run in done]
     if len(data) == 1:

@@ -155,7 +155,7 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, is_kernel_se
     else:
         table_key, new = "drills", published.measured(pairs)
     for file in of_machines:
-        new[file.stem] = json.loads(file.read_text(encoding="utf-8"))
+        new[file.stem] = json.loads(file.read_text())
     page, merged = publish(new, into)
     data = {"page": str(page), "measured": sorted(new[table_key]), "rows": len(merged[table_key])}
     emit(data, output, lambda: f"{page}: {len(new[table_key])} of {data['rows']} rows measured by {len(found)} runs")
@@ -172,11 +172,11 @@ def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
 
     source = into / "figures.json"
     try:
-        existing = json.loads(source.read_text(encoding="utf-8")) if source.exists() else {}
+        existing = json.loads(source.read_text()) if source.exists() else {}
     except ValueError as error:
         raise UserError(f"{source} is not valid JSON: {error}", code="bad_figures", subject=str(source)) from error
     merged = published.merge(existing, new)
-    source.write_text(json.dumps(merged, indent=1) + "\n", encoding="utf-8")
+    source.write_text(json.dumps(merged, indent=1) + "\n")
     page = into / "reference" / "benchmarks.md" if (into / "reference").is_dir() else into / "figures.md"
     data_plane = (*GATEWAYS, *FORWARDING, *MANY)
     drills = published.markdown(
@@ -187,7 +187,7 @@ def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     )
     others = (part.markdown(merged) for part in (goals_report, kernel, upgrade, failover))
     parts = (published.TITLE, comparison.markdown(merged), drills, *others, published.OTHER_MEASUREMENTS)
-    page.write_text("\n".join(part for part in parts if part), encoding="utf-8")
+    page.write_text("\n".join(part for part in parts if part))
     return page, merged
 
 

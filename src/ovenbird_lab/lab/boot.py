@@ -163,7 +163,7 @@ def _make_disk(directory: Path) -> None:
 
 
 def _failed(name: str, log: Path) -> Unavailable:
-    words = log.read_text(encoding="utf-8", errors="replace").strip()
+    words = log.read_text(errors="replace").strip()
     return Unavailable(
         f"node {name} failed to boot",
         code="boot_failed",
@@ -234,4 +234,4 @@ def permit_bootstrap(disk: Path) -> None:
 
 
 def _write(path: Path, text: str) -> None:
-    path.write_text(text, encoding="utf-8")
+    path.write_text(text)

@@ -121,7 +121,7 @@ def _cluster_file(node: Node) -> Path:
 
 
 def _known_cluster(node: Node) -> Cluster:
-    return parse_cluster(_cluster_file(node).read_text("utf-8")).cluster
+    return parse_cluster(_cluster_file(node).read_text()).cluster
 
 
 def await_configuration(nodes: Sequence[Node]) -> None:
@@ -132,7 +132,7 @@ def await_configuration(nodes: Sequence[Node]) -> None:
     for _ in attempts(STEP_TIMEOUT_S, POLL_S):
         for node in nodes:
             require_agent(node)
-        known = {node: _cluster_file(node).read_text("utf-8") for node in nodes}
+        known = {node: _cluster_file(node).read_text() for node in nodes}
         behind = [node for node, text in known.items() if _is_behind(node.name, text, known[nodes[0]])]
         if not behind:
             return

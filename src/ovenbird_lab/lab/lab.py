@@ -417,7 +417,7 @@ def _remove_directory(file: StateFile, known: bool) -> None:
 
 
 def _mount_points() -> list[str]:
-    lines = Path("/proc/self/mounts").read_text(encoding="utf-8", errors="replace").splitlines()
+    lines = Path("/proc/self/mounts").read_text(errors="replace").splitlines()
     return [line.split()[1] for line in lines]
 
 

@@ -59,7 +59,7 @@ def apply_cluster_file(lab: Lab, cluster: Cluster, nodes: Iterable[Node]) -> Non
     """Write the cluster file on the running nodes and restart their agents one at a time."""
     running = [node for node in nodes if node.is_up]
     for node in running:
-        node.path(str(Layout().cluster_file)).write_text(render_cluster(cluster), encoding="utf-8")
+        node.path(str(Layout().cluster_file)).write_text(render_cluster(cluster))
     centrals = {host.name for host in cluster.centrals}
     for node in running:
         restart_agent(node)

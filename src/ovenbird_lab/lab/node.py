@@ -227,7 +227,7 @@ def require_agent(node: Node) -> None:
     if node.agent is not None:
         return
     log = node.disk("/var/log/ovenbird/agent.log")
-    lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
+    lines = log.read_text(errors="replace").splitlines() if log.exists() else []
     raise Down(
         f"the agent on {node.name} has exited",
         code="agent_ended",

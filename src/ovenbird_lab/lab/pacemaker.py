@@ -61,10 +61,10 @@ def write(disk: Path, spec: LabSpec) -> None:
     there.mkdir(parents=True, exist_ok=True)
     to_file = "to_syslog: no\n    to_logfile: yes\n    logfile: /var/log/ovenbird/corosync.log"
     conf = corosync_conf(site_of(spec.cluster())).removeprefix(HEADER).replace("to_syslog: yes", to_file)
-    (there / "corosync.conf").write_text(conf, "utf-8")
+    (there / "corosync.conf").write_text(conf)
     (there / "authkey").write_bytes(hashlib.shake_256(spec.name.encode()).digest(_KEY_BYTES))
-    (there / "cib.xml").write_text(_CIB, "utf-8")
-    (there / "ocf-databases").write_text(files(sys.executable)[OCF_AGENT], "utf-8")
+    (there / "cib.xml").write_text(_CIB)
+    (there / "ocf-databases").write_text(files(sys.executable)[OCF_AGENT])
 
 
 def start(node: Node) -> None:

@@ -34,7 +34,7 @@ def boot_id() -> str:
 def _stat(pid: int) -> list[str]:
     """Return the fields of /proc/PID/stat from the third on; empty if the process does not exist."""
     try:
-        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
+        stat = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except OSError:
         return []
     return stat[stat.rindex(")") + 2 :].split()
@@ -68,7 +68,7 @@ class Process:
     def inner_pid(self) -> int:
         """The pid that the process has in its own PID namespace (proc(5), NSpid); 0 if the process is gone."""
         try:
-            status = Path(f"/proc/{self.pid}/status").read_text(encoding="utf-8", errors="replace")
+            status = Path(f"/proc/{self.pid}/status").read_text(errors="replace")
         except OSError:
             return 0
         line = next((line for line in status.splitlines() if line.startswith("NSpid:")), "")
@@ -97,7 +97,7 @@ class Process:
     def command(self) -> str:
         """Name of the program, at most 15 characters; empty if the process is gone."""
         try:
-            return Path(f"/proc/{self.pid}/comm").read_text(encoding="utf-8", errors="replace").strip()
+            return Path(f"/proc/{self.pid}/comm").read_text(errors="replace").strip()
         except OSError:
             return ""
 

@@ -109,7 +109,7 @@ class StateFile:
 
     def _data(self) -> dict[str, Any] | None:
         try:
-            found: dict[str, Any] = json.loads(self.path.read_text(encoding="utf-8"))
+            found: dict[str, Any] = json.loads(self.path.read_text())
         except FileNotFoundError:
             return None
         return found
@@ -151,7 +151,7 @@ class StateFile:
         }
         with self._mutex:
             temporary = self.path.with_suffix(".new")
-            temporary.write_text(json.dumps(data, indent=1) + "\n", encoding="utf-8")
+            temporary.write_text(json.dumps(data, indent=1) + "\n")
             temporary.replace(self.path)
 
     def require(self) -> State:

@@ -149,7 +149,7 @@ def test_cluster_keeps_the_timers_that_were_set():
 
 
 def test_manual_has_the_inventory():
-    page = (Path(__file__).parents[3] / "docs/how-to/adopt.md").read_text("utf-8")
+    page = (Path(__file__).parents[3] / "docs/how-to/adopt.md").read_text()
 
     def code(words: str) -> str:
         return ", ".join(f"`{word}`" for word in words.split())

@@ -340,7 +340,7 @@ def test_active_active_router_gets_an_address_per_gateway_port():
 
 
 def test_the_example_has_every_mode():
-    text = (Path(__file__).parents[3] / "examples/gateway-modes.yaml").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[3] / "examples/gateway-modes.yaml").read_text()
     routers = [each.spec for each in admitted(text).values() if isinstance(each.spec, Router)]
     assert {spec.gateways.mode for spec in routers} == {"active-standby", "shared", "gateway-router", "active-active"}
 

@@ -69,7 +69,7 @@ def test_schema_is_converted_once_all_central_hosts_support_it(
 
 
 def test_permissions_refer_to_existing_columns() -> None:
-    tables = json.loads(Path(ovenbird.__file__).with_name("ovenbird.ovsschema").read_text("utf-8"))["tables"]
+    tables = json.loads(Path(ovenbird.__file__).with_name("ovenbird.ovsschema").read_text())["tables"]
     for table, right in PERMISSIONS.items():
         assert {right.owner, *right.update} <= tables[table]["columns"].keys()
     for table, _, columns in rbac_rows():

@@ -195,14 +195,14 @@ def name_of(family: Metric) -> str:
 
 @pytest.mark.parametrize("file", ["alerts.yaml", "grafana.json"])
 def test_alerts_and_dashboard_use_only_existing_metrics(file):
-    text = (ROOT / "examples" / file).read_text(encoding="utf-8")
+    text = (ROOT / "examples" / file).read_text()
     asked = set(re.findall(r"\bovenbird_\w+", text))
     assert len(asked) > 10
     assert asked <= {name_of(family) for family in families()}
 
 
 def test_manual_lists_every_metric():
-    page = (ROOT / "docs/reference/metrics.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/metrics.md").read_text()
     section = page.partition("\n## Central hosts\n")[2].partition("\n## ")[0]
     rows = [line.split(" | ") for line in section.splitlines() if line.startswith("| `")]
     written = {name: set(re.findall(r"`(\w+)`", row[1])) for row in rows for name in re.findall(r"`(\w+)`", row[0])}

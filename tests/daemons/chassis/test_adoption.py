@@ -177,7 +177,7 @@ def test_adoption_changes_what_the_preview_shows_and_the_rollback_restores_it(sw
     assert all("NORMAL" in switch.flows(bridge) for bridge in bridges)
 
     rollback = "\n".join(take_over.switch_rollback(subject, switch.layout))
-    assert rollback in (switch.layout.adoption / take_over.ROLLBACK).read_text("utf-8")
+    assert rollback in (switch.layout.adoption / take_over.ROLLBACK).read_text()
     output_of("sh", "-ec", f"{rollback}\n{rollback}")  # it may be repeated
     assert switch.dump() == before
     assert list(map(switch.flows, bridges)) == flows
@@ -212,7 +212,7 @@ def test_adoption_that_an_earlier_version_began_is_finished_without_losing_its_a
     for path, text in ((layout.adoption / "pending", ""), (archive, "networks"), (file, "created at boot")):
         write_atomically(path, text)
     assert finish_adoption(layout, dry_run=False)
-    assert (archive.read_text("utf-8"), file.exists(), take_over.is_pending(layout)) == ("networks", False, False)
+    assert (archive.read_text(), file.exists(), take_over.is_pending(layout)) == ("networks", False, False)
 
 
 def test_backup_that_is_interrupted_and_repeated_within_a_second_keeps_every_earlier_one(tmp_path):
@@ -223,7 +223,7 @@ def test_backup_that_is_interrupted_and_repeated_within_a_second_keeps_every_ear
         asyncio.run(take_over.back_up(subject, layout))
         (layout.adoption / "pending").unlink()
     earlier = sorted(layout.adoption.parent.glob("adoption-*/nb.db"))
-    assert [file.read_text("utf-8") for file in earlier] == list("1234")
+    assert [file.read_text() for file in earlier] == list("1234")
 
 
 def test_managers_are_served(switch):

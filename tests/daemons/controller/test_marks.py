@@ -34,7 +34,7 @@ RECORDS = {
 @asynccontextmanager
 async def store_with(tmp_path: Path, schema: Mapping[str, object]) -> AsyncIterator[Store]:
     file = tmp_path / "given.ovsschema"
-    file.write_text(json.dumps(schema), encoding="utf-8")
+    file.write_text(json.dumps(schema))
     options = {"size": 1, "only": (Database.OVENBIRD,), "schemas": {**SCHEMAS, Database.OVENBIRD: file}}
     with databases(tmp_path, **options) as dbs:
         async with Store(CLUSTER, Events("c1"), remotes=dbs.remotes[Database.OVENBIRD]) as store:
@@ -94,7 +94,7 @@ def seen_by(agent: Replica) -> dict[str, str]:
 
 
 def test_reference_lists_the_declared_keys() -> None:
-    page = PAGE.read_text("utf-8")
+    page = PAGE.read_text()
     assert page == with_current_table(page), "run `python -m tools.mark_reference`"
     assert len({kind.key for kind in KINDS}) == len(KINDS)
 

@@ -35,14 +35,14 @@ BLUE = network("blue", "10.0.0.0/16")
 
 @pytest.fixture
 def schema() -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text(encoding="utf-8"))
+    found: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text())
     return found
 
 
 @pytest.fixture
 async def service(tmp_path: Path, schema: dict[str, Any]) -> AsyncIterator[ControllerService]:
     file = tmp_path / "ovenbird.ovsschema"
-    file.write_text(json.dumps(schema), encoding="utf-8")
+    file.write_text(json.dumps(schema))
     with databases(tmp_path, size=1, schemas={**SCHEMAS, Database.OVENBIRD: file}) as dbs:
         async with dbs.candidate("c1", replace(CLUSTER, declared=True)) as found:
             await found.store.ready(30)

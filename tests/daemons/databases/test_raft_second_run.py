@@ -42,7 +42,7 @@ def dbs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databases]:
 def old_dbs(tmp_path: Path) -> Iterator[Databases]:
     """An Ovenbird database with an older schema, which cannot store write IDs."""
     schema = tmp_path / "old.ovsschema"
-    schema.write_text(json.dumps(schema_1_4()), encoding="utf-8")
+    schema.write_text(json.dumps(schema_1_4()))
     schemas = {Database.OVENBIRD: schema}
     with databases(tmp_path, only=(Database.OVENBIRD,), election_timer_ms=ELECTION_TIMER_MS, schemas=schemas) as found:
         yield found

@@ -73,8 +73,8 @@ async def test_rows_that_depend_on_the_version_follow_a_conversion_at_once(tmp_p
     schema["tables"]["QoS"]["columns"]["action"]["type"]["key"]["enum"] = ["set", ["dscp", "mark"]]
     del schema["tables"]["QoS"]["columns"]["action"]["type"]["value"]["maxInteger"]
     before, after = tmp_path / "before.ovsschema", tmp_path / "after.ovsschema"
-    before.write_text(json.dumps({**schema, "version": "7.1.0"}), encoding="utf-8")
-    after.write_text(json.dumps({**schema, "version": "7.3.0"}), encoding="utf-8")
+    before.write_text(json.dumps({**schema, "version": "7.1.0"}))
+    after.write_text(json.dumps({**schema, "version": "7.3.0"}))
     with databases(tmp_path, size=1, schemas=SCHEMAS | {Database.NB: before}, only=tuple(Database)) as dbs:
         async with dbs.candidate("c1") as service:
             await service.store.ready(30)

@@ -66,7 +66,7 @@ async def old(
     """A controller, two healthy gateways and the remotes of an Ovenbird database with an old schema."""
     monkeypatch.setattr(gateway_estimates, "POLL_S", 0.01)
     file = tmp_path / "old.ovsschema"
-    file.write_text(json.dumps(schema), encoding="utf-8")
+    file.write_text(json.dumps(schema))
     schemas = {**SCHEMAS, Database.OVENBIRD: file}
     with databases(tmp_path, size=1, only=tuple(Database), schemas=schemas) as dbs:
         async with Chassis(dbs, BINDING.format("r1")) as chassis, dbs.candidate("c1") as service:
@@ -179,7 +179,7 @@ async def test_schema_is_converted_without_data_loss_once_every_central_host_sup
     tmp_path: Path, schema: dict[str, Any]
 ) -> None:
     file = tmp_path / "old.ovsschema"
-    file.write_text(json.dumps(schema), encoding="utf-8")
+    file.write_text(json.dumps(schema))
     wanted = packaged_version(Database.OVENBIRD)
     with databases(tmp_path, size=1, schemas={**SCHEMAS, Database.OVENBIRD: file}) as dbs:
         remotes = dbs.remotes[Database.OVENBIRD]

@@ -16,5 +16,5 @@ def older(database: Database, directory: Path) -> Path:
     table, column = ADDED[database]
     del schema["tables"][table]["columns"][column]
     file = directory / f"{database.value}.ovsschema"
-    file.write_text(json.dumps({**schema, "version": "5.0.0"}), encoding="utf-8")
+    file.write_text(json.dumps({**schema, "version": "5.0.0"}))
     return file

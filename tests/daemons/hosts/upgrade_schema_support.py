@@ -10,7 +10,7 @@ from ovenbird.model.cluster import Database
 
 def schema_1_8() -> dict[str, Any]:
     """The schema before marks were rows."""
-    schema: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text(encoding="utf-8"))
+    schema: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text())
     del schema["tables"]["Record"], schema["tables"]["Request"]
     return {**schema, "version": "1.8.0"}
 

@@ -233,7 +233,7 @@ def test_each_alert_fires_for_its_fault_and_not_for_its_near_miss(tmp_path: Path
 
 
 def test_every_health_rule_leads_to_exactly_one_alert(tmp_path: Path) -> None:
-    manual = (DOCS / "reference/health.md").read_text(encoding="utf-8")
+    manual = (DOCS / "reference/health.md").read_text()
     rules = set(re.findall(r"^\| `([a-z_.]+)` \|", manual, re.M))
     assert {"chassis.dead", "gateway.bad", "router.no_gateway", "database.no_quorum"} <= rules
     rules.add("not.yet_written")
@@ -285,20 +285,20 @@ def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
 
 @pytest.mark.parametrize("name", ALERTS)
 def test_runbook_has_the_standard_sections(name: str) -> None:
-    text = (DOCS / "runbooks" / f"{name}.md").read_text(encoding="utf-8")
+    text = (DOCS / "runbooks" / f"{name}.md").read_text()
     assert text.startswith(f"# {name}: ")
     assert re.findall(r"^## (.*)$", text, re.M) == ["Meaning", "Impact", "Diagnosis", "Mitigation", "Verification"]
 
 
 def test_manual_lists_every_alert_with_its_duration_and_severity() -> None:
-    page = (DOCS / "reference/alerts.md").read_text(encoding="utf-8")
+    page = (DOCS / "reference/alerts.md").read_text()
     rows = re.findall(r"^\| \[(\w+)\]\(\.\./runbooks/\1\.md\) \|.*\| (.+) \| (\w+) \|$", page, re.M)
     listed = {name: (wait.replace(" min", "m").replace(" h", "h"), severity) for name, wait, severity in rows}
     assert listed == {name: (rule.get("for", "At once"), rule["labels"]["severity"]) for name, rule in ALERTS.items()}
 
 
 def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:
-    panels = json.loads((RULES.parent / "grafana.json").read_text(encoding="utf-8"))["panels"]
+    panels = json.loads((RULES.parent / "grafana.json").read_text())["panels"]
     asked = [target["expr"] for panel in panels for target in panel["targets"]]
     rules = [{"record": f"panel:{number}", "expr": each} for number, each in enumerate(asked)]
     file = tmp_path / "panels.yaml"
@@ -307,11 +307,11 @@ def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:
 
 
 def test_example_configuration_is_valid_and_matches_the_manual(tmp_path: Path) -> None:
-    text = examples()["prometheus"].read_text(encoding="utf-8")
-    (tmp_path / "ovenbird-alerts.yaml").write_text(RULES.read_text(encoding="utf-8"), encoding="utf-8")
+    text = examples()["prometheus"].read_text()
+    (tmp_path / "ovenbird-alerts.yaml").write_text(RULES.read_text())
     for name in ("ovenbird-token", "ovenbird-ca.pem"):
         (tmp_path / name).touch()
-    (tmp_path / "prometheus.yml").write_text(text, encoding="utf-8")
+    (tmp_path / "prometheus.yml").write_text(text)
     promtool("check", "config", str(tmp_path / "prometheus.yml"))
     shown = text.partition("\nscrape_configs:")[2]
     assert textwrap.indent(f"scrape_configs:{shown}", "    ") in (DOCS / "how-to/monitoring.md").read_text(

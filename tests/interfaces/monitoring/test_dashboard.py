@@ -20,7 +20,7 @@ def test_dashboard_matches_grafanas_schema(tmp_path: Path) -> None:
         return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
 
     shutil.copytree(grafana_types(), tmp_path, symlinks=True, dirs_exist_ok=True)
-    text = (examples()["alerts"].with_name("grafana.json")).read_text(encoding="utf-8")
+    text = (examples()["alerts"].with_name("grafana.json")).read_text()
     wrong = json.loads(text)
     wrong["panels"][0]["gridPos"]["width"] = 3
     (tmp_path / "dashboard.ts").write_text(Path(__file__).with_name("dashboard.ts").read_text())

@@ -15,7 +15,7 @@ PLANTED = "open({!r}, 'w').close()\n"
 def test_live_drill_imports_no_python_from_the_working_directory(tmp_path, monkeypatch):
     ran = tmp_path / "ran"
     for name in ("json.py", "click.py", "select.py", "ovenbird.py"):
-        (tmp_path / name).write_text(PLANTED.format(str(ran)), encoding="utf-8")
+        (tmp_path / name).write_text(PLANTED.format(str(ran)))
     monkeypatch.chdir(tmp_path)
     process = guard.start([tmp_path / "none.sock"], 30.0)
     process.communicate(timeout=90)
@@ -25,7 +25,7 @@ def test_live_drill_imports_no_python_from_the_working_directory(tmp_path, monke
 
 def test_report_replaces_symlinks_without_following_them(tmp_path):
     other = tmp_path / "other"
-    other.write_text("theirs", encoding="utf-8")
+    other.write_text("theirs")
     run, folder = record(), tmp_path / "run"
     (folder / "streams").mkdir(parents=True)
     names = ("index.html", "run.json", "timeline.jsonl", "verdict.json", "totals.json", "streams/snat.json")
@@ -35,8 +35,8 @@ def test_report_replaces_symlinks_without_following_them(tmp_path):
     (folder / "index.html").unlink()
     (folder / "index.html").symlink_to(other)
     report.render(folder)
-    assert other.read_text(encoding="utf-8") == "theirs"
-    assert "<html" in (folder / "index.html").read_text(encoding="utf-8")
+    assert other.read_text() == "theirs"
+    assert "<html" in (folder / "index.html").read_text()
     assert not [path for path in folder.rglob(".*")]
 
 

@@ -210,7 +210,7 @@ def make_older(lab: Lab) -> None:
     agent = first.pids()["agent"]
     agent.signal(signal.SIGTERM)
     agent.wait_gone(timeout_s=10)
-    schema = json.loads(SCHEMAS[Database.OVENBIRD].read_text("utf-8"))
+    schema = json.loads(SCHEMAS[Database.OVENBIRD].read_text())
     del schema["tables"]["RBAC_Role"], schema["tables"]["RBAC_Permission"]
     first.path("/run/older").write_text(json.dumps({**schema, "version": "1.6.0"}))
     forget = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "delete", ["set", [":access"]]]]}

@@ -421,7 +421,7 @@ class Capture:
             self._process = self._node.popen(
                 self._argv, stdin=subprocess.DEVNULL, stdout=packets, stderr=errors, start_new_session=True
             )
-        eventually_sync(lambda: "listening on" in self._stderr.read_text(encoding="utf-8"), within_s=10)
+        eventually_sync(lambda: "listening on" in self._stderr.read_text(), within_s=10)
         return self
 
     def __exit__(self, *_error: object) -> None:
@@ -436,7 +436,7 @@ class Capture:
         """The packets seen so far; after the capture has ended, all of them."""
         if self._kept is not None:
             return self._kept
-        return self._packets.read_text(encoding="utf-8", errors="replace").splitlines()
+        return self._packets.read_text(errors="replace").splitlines()
 
     def matching(self, *patterns: str) -> list[str]:
         """The packets whose line matches every pattern."""

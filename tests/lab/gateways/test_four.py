@@ -241,7 +241,7 @@ def test_only_forwarding_and_bfd_threads_have_realtime_priority(site: Four) -> N
         for thread in threads:
             with contextlib.suppress(OSError):  # the thread has just exited
                 if os.sched_getscheduler(int(thread.name)) != os.SCHED_OTHER:
-                    name = (thread / "comm").read_text(encoding="utf-8").strip().rstrip("0123456789")
+                    name = (thread / "comm").read_text().strip().rstrip("0123456789")
                     found[name] = os.sched_getparam(int(thread.name)).sched_priority
         return found
 

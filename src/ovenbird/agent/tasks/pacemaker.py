@@ -38,7 +38,7 @@ async def set_up(
     """Make this host's Corosync and Pacemaker match the cluster configuration. Idempotent."""
     site = site_on(cluster, await own_addresses())
     if is_externally_managed():
-        check_external_pacemaker(site, await _first_report(host), CONF.read_text("utf-8", "replace"))
+        check_external_pacemaker(site, await _first_report(host), CONF.read_text(errors="replace"))
         tier.is_corosync_pending = False
         await apply_resources(site, alone=False)
         await lift_removal_ban(host.name)

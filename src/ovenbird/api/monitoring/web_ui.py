@@ -286,11 +286,11 @@ def html(data: Page) -> Response:
     nonce = secrets.token_urlsafe(16)
     parts = {
         "{{nonce}}": nonce,
-        "{{style}}": (_FILES / "page.css").read_text("utf-8"),
-        "{{script}}": (_FILES / "page.js").read_text("utf-8"),
+        "{{style}}": (_FILES / "page.css").read_text(),
+        "{{script}}": (_FILES / "page.js").read_text(),
         "{{data}}": json_text(data, ensure_ascii=True).translate(_SCRIPT_ESCAPES),
     }
-    text = (_FILES / "page.html").read_text("utf-8")
+    text = (_FILES / "page.html").read_text()
     for name, part in parts.items():  # the data comes last, so nothing in it is treated as a placeholder
         text = text.replace(name, part)
     rules = (

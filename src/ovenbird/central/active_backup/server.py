@@ -257,7 +257,7 @@ class Server:
     async def _convert(self) -> None:
         if self._wanted_schema:
             schema = self.file.with_suffix(".ovsschema")
-            schema.write_text(self._wanted_schema, encoding="utf-8")
+            schema.write_text(self._wanted_schema)
             await run("ovsdb-tool", "convert", str(self.file), str(schema))
             schema.unlink()
             _log.info(SCHEMA_TAKEN, extra={"database": self.database.value})

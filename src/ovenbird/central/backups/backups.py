@@ -139,7 +139,7 @@ class Backups:
                 await self._copy(database, Path(directory, f"{database.short}.db"))
             metadata = await _read_metadata(Path(directory), self._cluster, self._host, made_s)
             about = {key: value for key, value in asdict(metadata).items() if key != "cluster_uuid"}
-            Path(directory, METADATA_FILE).write_text(json.dumps(about), encoding="utf-8")
+            Path(directory, METADATA_FILE).write_text(json.dumps(about))
             archive = Path(directory, "whole")
             await asyncio.to_thread(_pack, Path(directory), archive)
             # The size limit must never stop a cluster from backing itself up.

@@ -61,13 +61,13 @@ class ArchiveRecord:
 
 def read_archive_record(file: Path) -> ArchiveRecord | None:
     """Return a record, or None if this version cannot read it. Raises `OSError`."""
-    return from_json(ArchiveRecord, read_object(file.read_text(encoding="utf-8")))
+    return from_json(ArchiveRecord, read_object(file.read_text()))
 
 
 def read_position(layout: Layout, database: Database) -> Position:
     """Return the recorded position of this host's member; an empty one if there is none."""
     try:
-        text = layout.member_position(database).read_text(encoding="utf-8", errors="replace")
+        text = layout.member_position(database).read_text(errors="replace")
     except FileNotFoundError:
         return Position()
     return from_json(Position, read_object(text)) or Position()

@@ -142,7 +142,7 @@ class Listening:
     def _closed_remotes(self) -> list[str]:
         if not self._closed_file.exists() or (running := daemon.find(self._server)) is None:
             return []
-        pid, *remotes = self._closed_file.read_text("utf-8").split("\n")
+        pid, *remotes = self._closed_file.read_text().split("\n")
         return remotes if pid == str(running.pid) else []
 
     async def _network_remotes(self) -> list[str]:
@@ -200,7 +200,7 @@ def _dscp(version: str, listener: Listener) -> str:
 
 
 def _schema_version() -> str:
-    return str(json.loads(SCHEMA.read_text("utf-8"))["version"])
+    return str(json.loads(SCHEMA.read_text())["version"])
 
 
 def _check(answers: str) -> None:

@@ -77,7 +77,7 @@ def fence(
     if cluster is None or not cluster.is_active_backup:
         hint = "Raft prevents split brain by majority, so it needs no fencing"
         raise Refused("fencing applies only to clusters with active-backup databases", code="no_backups", hint=hint)
-    site, own = site_of(cluster), layout.node_file.read_text("utf-8").strip()
+    site, own = site_of(cluster), layout.node_file.read_text().strip()
     if remove:
         had = asyncio.run(remove_fencing(site, own, host))
         emit(
@@ -88,7 +88,7 @@ def fence(
         return
     if not (address and user):
         raise UserError("--address and --user of the BMC are required", code="usage", subject=host)
-    password = password_file.read_text("utf-8").strip() if password_file else _prompt_password(host)
+    password = password_file.read_text().strip() if password_file else _prompt_password(host)
     given = {
         "ip": address,
         "username": user,

@@ -299,7 +299,7 @@ def _show_joinable(host: ThisHost, cluster: str, output: str) -> None:
 
 def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca: CertificateAuthority | None) -> str:
     """Check a host on which `init` runs again, and return its name."""
-    own = layout.node_file.read_text("utf-8").strip()
+    own = layout.node_file.read_text().strip()
     if own_ca is not None:
         hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
         raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)

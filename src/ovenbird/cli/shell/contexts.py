@@ -63,7 +63,7 @@ def names() -> list[str]:
 def read(name: str) -> Context:
     """Return a context. Raises UserError if it does not exist."""
     try:
-        found = json.loads(_file(name).read_text("utf-8"))
+        found = json.loads(_file(name).read_text())
         return Context(**{**found, "doors": tuple(found["doors"])})
     except FileNotFoundError:
         available = ", ".join(names())
@@ -101,7 +101,7 @@ def choose(name: str) -> None:
 def chosen() -> str:
     """Return the name of the current context, or ""."""
     with suppress(OSError):
-        return _chosen_file().read_text("utf-8").strip()
+        return _chosen_file().read_text().strip()
     return ""
 
 

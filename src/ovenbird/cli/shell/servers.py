@@ -181,7 +181,7 @@ def stray_hint(root: Path = Path("/")) -> str:
         if not layout.cached_cluster_file.exists():
             has_left = layout.left_cluster_file.exists() and not layout.cluster_file.exists()
             return "it was removed; add it again with `ovenbird host add` and `ovenbird join`" if has_left else ""
-        host = parse_cluster(layout.cached_cluster_file.read_text("utf-8")).cluster.host(node_name(layout))
+        host = parse_cluster(layout.cached_cluster_file.read_text()).cluster.host(node_name(layout))
         if host is None or has_address(host, layout):
             return ""
     except UserError, OSError:

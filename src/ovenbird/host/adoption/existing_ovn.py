@@ -48,7 +48,7 @@ async def inspect_ovn(layout: Layout) -> ExistingOvn:
     found = ExistingOvn(
         has_databases=all(daemon.find(_server(layout, each)) for each in OVN_DATABASES),
         hostname=socket.gethostname(),
-        system_id_override=override.read_text("utf-8", "replace").strip() if override.exists() else "",
+        system_id_override=override.read_text(errors="replace").strip() if override.exists() else "",
     )
     if not (layout.ovs_run / "db.sock").exists():
         return found

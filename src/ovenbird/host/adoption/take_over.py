@@ -85,7 +85,7 @@ def _changes(subject: Subject) -> dict[str, list[Any]]:
 def saved_digest(layout: Layout) -> str:
     """Return the digest of the NB content that was saved on this host; "" if none was."""
     file = _saved(layout, Database.NB)
-    return content_digest(file.read_text("utf-8", "replace")) if file.exists() else ""
+    return content_digest(file.read_text(errors="replace")) if file.exists() else ""
 
 
 async def take_over(layout: Layout, new: Cluster | None) -> None:
@@ -94,9 +94,9 @@ async def take_over(layout: Layout, new: Cluster | None) -> None:
     On the first host of a `new` cluster, their content becomes the cluster's. Those files are built first.
     """
     pending, planned = layout.adoption / _PENDING, layout.adoption / _CHANGES
-    changes = json.loads(planned.read_text("utf-8")) if planned.exists() else {}  # earlier versions wrote none
+    changes = json.loads(planned.read_text()) if planned.exists() else {}  # earlier versions wrote none
     files = [layout.database_file(database) for database in OVN_DATABASES]
-    is_running = pending.read_text("utf-8") != _STOPPING and not any(_archived(file).exists() for file in files)
+    is_running = pending.read_text() != _STOPPING and not any(_archived(file).exists() for file in files)
     for database in reversed(OVN_DATABASES):  # SB takes longest, and no change of NB should be missed meanwhile
         if is_running:
             await _save_if_current(layout, database)

@@ -209,7 +209,7 @@ def _remember(file: Path, networks: tuple[RoutedNetwork, ...]) -> None:
 
 def _remembered(file: Path) -> tuple[RoutedNetwork, ...]:
     try:
-        stored = json.loads(file.read_text(encoding="utf-8"))
+        stored = json.loads(file.read_text())
         return tuple(RoutedNetwork(**{**each, "behind": tuple(map(tuple, each["behind"]))}) for each in stored)
     except OSError, ValueError, TypeError, KeyError:
         return ()

@@ -78,7 +78,7 @@ def _file(layout: Layout, interface: str) -> Path:
 def last_move(layout: Layout, interface: str) -> LastMove | None:
     """Return the last move of an interface, if there was one."""
     try:
-        return LastMove(**json.loads(_file(layout, interface).read_text(encoding="utf-8")))
+        return LastMove(**json.loads(_file(layout, interface).read_text()))
     except FileNotFoundError, ValueError:
         return None
 

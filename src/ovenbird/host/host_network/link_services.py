@@ -127,7 +127,7 @@ async def _save(interface: str, layout: Layout) -> None:
 async def _apply(interface: str, bridge: str, layout: Layout) -> None:
     scripts = sorted(_directory(interface, layout).glob("*.sh"))
     if scripts:
-        text = "".join(script.read_text("utf-8", "replace") for script in scripts)
+        text = "".join(script.read_text(errors="replace") for script in scripts)
         await run("sh", "-e", "-s", bridge, stdin=f"{{\n{text}}} < /dev/null\n", timeout_s=SCRIPT_S)
 
 
@@ -167,7 +167,7 @@ def _resolvconf(interface: str) -> str:
     """Return the script for resolvconf, from which ifdown and DHCP clients delete their records."""
     own = f"{interface}.ovenbird"
     records = (one for one in sorted(_RESOLVCONF.glob("interface*/*")) if one.stem == interface and one.name != own)
-    text = "".join(record.read_text(encoding="utf-8", errors="replace") for record in records)
+    text = "".join(record.read_text(errors="replace") for record in records)
     return f"printf %s {quote(text)} | resolvconf -a {quote(own)}" if "nameserver" in text else ""
 
 
@@ -175,7 +175,7 @@ def _resolv_conf() -> str:
     """Return the script for a resolv.conf that dhcpcd writes, and empties when its address is removed."""
     if _RESOLV_CONF.is_symlink() or not _RESOLV_CONF.exists():
         return ""
-    text = _RESOLV_CONF.read_text(encoding="utf-8", errors="replace")
+    text = _RESOLV_CONF.read_text(errors="replace")
     restore = f"grep -q ^nameserver {_RESOLV_CONF} || printf %s {quote(text)} > {_RESOLV_CONF}"
     return restore if re.search("^nameserver", text, re.MULTILINE) else ""
 

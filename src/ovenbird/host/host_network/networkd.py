@@ -41,7 +41,7 @@ async def keep_off_bridges(host: Host, layout: Layout) -> None:
     own = layout.root / FILE
     try:
         files = [file for top in ("etc", "run") for file in (layout.root / top).glob("systemd/network/*.network")]
-        texts = [file.read_text(encoding="utf-8", errors="replace") for file in files if file != own and file.exists()]
+        texts = [file.read_text(errors="replace") for file in files if file != own and file.exists()]
         names = matched_by_accident((*bridges, *_DATAPATH_LINKS, _WORKLOAD_LINKS), texts)
         text = f"# Written by Ovenbird.\n[Match]\nName={' '.join(names)}\n\n[Link]\nUnmanaged=yes\n" if names else ""
         if text == read_or_empty(own):

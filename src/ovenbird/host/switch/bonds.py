@@ -191,6 +191,6 @@ def _with_carrier(names: Iterable[str]) -> set[str]:
 
 def _read_linux(name: str) -> BondReport:
     with suppress(OSError):  # it was deleted
-        members = (SYSFS / name / "bonding/slaves").read_text("utf-8").split()
-        return plan.linux_bond((LINUX_BONDS / name).read_text("utf-8"), _with_carrier(members))
+        members = (SYSFS / name / "bonding/slaves").read_text().split()
+        return plan.linux_bond((LINUX_BONDS / name).read_text(), _with_carrier(members))
     return BondReport()

@@ -111,15 +111,15 @@ def linux_bond_members() -> dict[str, str]:
     """Return the bond of each interface that is a member of a Linux bond."""
     members: dict[str, str] = {}
     with suppress(OSError):  # the bonding module is not loaded, or a bond was deleted meanwhile
-        for bond in (SYSFS / "bonding_masters").read_text("utf-8").split():
-            members |= dict.fromkeys((SYSFS / bond / "bonding/slaves").read_text("utf-8").split(), bond)
+        for bond in (SYSFS / "bonding_masters").read_text().split():
+            members |= dict.fromkeys((SYSFS / bond / "bonding/slaves").read_text().split(), bond)
     return members
 
 
 def linux_vlans() -> list[tuple[str, int, str]]:
     """Return the name, the VLAN and the parent of each Linux VLAN interface."""
     try:
-        lines = Path("/proc/net/vlan/config").read_text("utf-8").splitlines()[2:]
+        lines = Path("/proc/net/vlan/config").read_text().splitlines()[2:]
     except OSError:  # the 8021q module is not loaded
         return []
     rows = ([cell.strip() for cell in line.split("|")] for line in lines)

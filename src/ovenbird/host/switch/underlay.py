@@ -152,7 +152,7 @@ def write_underlay(underlay: Underlay, remembered: Path) -> None:
 def read_underlay(remembered: Path) -> Underlay | None:
     """Return the record, or None if there is none."""
     try:
-        known = json.loads(remembered.read_text(encoding="utf-8"))
+        known = json.loads(remembered.read_text())
     except FileNotFoundError, ValueError:  # a power loss may leave the file empty
         return None
     known.pop("former", None)

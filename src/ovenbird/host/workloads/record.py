@@ -29,7 +29,7 @@ class Record:
     def load(cls, path: Path) -> Record:
         """Read the file. A missing file gives an empty record."""
         try:
-            content = json.loads(path.read_text(encoding="utf-8"))
+            content = json.loads(path.read_text())
             return cls(path, content["made"], content["cluster_id"])
         except FileNotFoundError:
             return cls(path)

@@ -59,7 +59,7 @@ def with_replicas(
 def _read_blocker(layout: Layout) -> PromotionBlocker | None:
     if not layout.databases_held.exists():
         return PromotionBlocker(why="its agent has no information about the other hosts")
-    if not (text := layout.databases_held.read_text("utf-8")):
+    if not (text := layout.databases_held.read_text()):
         return None
     return from_json(PromotionBlocker, read_object(text) or {"why": text})  # an older agent wrote only the sentence
 

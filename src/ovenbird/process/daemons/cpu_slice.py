@@ -33,7 +33,7 @@ def _checked(pids: tuple[tuple[str, int], ...], _period: float) -> str:
 def priority_problem(name: str, pid: int, root: Path = Path("/")) -> str:
     """Return why a process has no precedence, or "". Raises `OSError` or `ValueError`."""
     process, tree, file = root / f"proc/{pid}", root / "sys/fs/cgroup", "cpu.weight"
-    lines = (line.split(":", 2) for line in (process / "cgroup").read_text("utf-8", "replace").splitlines())
+    lines = (line.split(":", 2) for line in (process / "cgroup").read_text(errors="replace").splitlines())
     tops = {each: path.split("/")[1] for _, controllers, path in lines for each in controllers.split(",")}
     if "cpu" in tops:  # cgroup v1
         top, tree, file = tops["cpu"], tree / "cpu", "cpu.shares"

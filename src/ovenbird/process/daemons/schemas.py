@@ -32,7 +32,7 @@ def packaged_version(database: Database) -> str:
 
 @lru_cache(maxsize=len(SCHEMAS))
 def _read(file: Path, _changed_ns: int) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(file.read_text("utf-8"))
+    found: dict[str, Any] = json.loads(file.read_text())
     for table in found["tables"].values():
         for column in table["columns"].values():
             column.pop("ephemeral", None)

@@ -40,7 +40,7 @@ class AbandonedMove:
 def read_abandoned_move(file: Path, interface: str = "", bridge: str = "") -> AbandonedMove | None:
     """Return the move that a file records. A corrupt file (after a full disk) counts for the given interface."""
     try:
-        stored = json.loads(file.read_text(encoding="utf-8"))
+        stored = json.loads(file.read_text())
     except FileNotFoundError:
         return None
     except ValueError:

@@ -102,6 +102,6 @@ def _hex(text: str) -> str:
 
 def _read(file: Path) -> str:
     try:
-        return file.read_text(encoding="utf-8", errors="replace")
+        return file.read_text(errors="replace")
     except OSError:
         return ""

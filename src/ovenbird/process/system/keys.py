@@ -53,7 +53,7 @@ def local_secrets(layout: Layout) -> Iterator[str]:
     for path in (layout.cluster_file, layout.cached_cluster_file):
         if path.is_file():
             try:
-                text = path.read_text(encoding="utf-8", errors="replace")
+                text = path.read_text(errors="replace")
                 for document in yaml.load_all(
                     text, yaml.BaseLoader
                 ):  # keep the text: 0123 is not 83, `yes` is not True
@@ -62,5 +62,5 @@ def local_secrets(layout: Layout) -> Iterator[str]:
                 pass
     for path in (layout.monitor_token, *layout.keys.glob("*key*")):
         if path.is_file():
-            lines = path.read_text(encoding="utf-8", errors="replace").splitlines()
+            lines = path.read_text(errors="replace").splitlines()
             yield from (line.strip() for line in lines if line.strip() and not line.startswith("-----"))

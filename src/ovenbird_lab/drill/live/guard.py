@@ -32,7 +32,7 @@ def record_drain(gateway: str, record: Path = RECORD) -> None:
 def recorded_drains(record: Path = RECORD) -> list[str]:
     """Return the gateways that drills have drained and not yet undrained."""
     try:
-        return [str(name) for name in json.loads(record.read_text(encoding="utf-8"))["drained"]]
+        return [str(name) for name in json.loads(record.read_text())["drained"]]
     except OSError, ValueError, KeyError, TypeError:
         return []
 

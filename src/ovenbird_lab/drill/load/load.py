@@ -257,7 +257,7 @@ class Load:
             "first_sequence": one.generation * GENERATION,
             "streams": [{"name": each.name, "kind": each.kind, "target": each.target} for each in one.streams],
         }
-        argv = [sys.executable, "-I", "-c", Path(probe.__file__).read_text(encoding="utf-8"), json.dumps(given)]
+        argv = [sys.executable, "-I", "-c", Path(probe.__file__).read_text(), json.dumps(given)]
         node = self.lab.node(one.place.node)
         start: Launcher = node.workload(one.place.workload) if one.place.workload else node
         with one.output.open("ab") as output, one.output.with_suffix(".err").open("wb") as errors:
@@ -277,7 +277,7 @@ class Load:
                     self._start(one)
 
     def _lines(self, one: _Probe) -> list[dict[str, Any]]:
-        return list(_parse_lines(one.output.read_text(encoding="utf-8"))) if one.output.exists() else []
+        return list(_parse_lines(one.output.read_text())) if one.output.exists() else []
 
     def _records(self, one: _Probe) -> list[Record]:
         parts = [line for line in self._lines(one) if "name" in line]

@@ -11,7 +11,7 @@ def write(path: Path, text: str) -> None:
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     file = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o644)
     try:
-        with os.fdopen(file, "w", encoding="utf-8") as opened:
+        with os.fdopen(file, "w") as opened:
             opened.write(text)
         temporary.replace(path)
     except BaseException:

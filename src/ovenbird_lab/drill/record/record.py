@@ -220,7 +220,7 @@ def save(record: RunRecord, folder: Path) -> None:
 
 def load_meta(folder: Path) -> Meta:
     """Read the metadata of a run."""
-    meta = json.loads((folder / "run.json").read_text(encoding="utf-8"))
+    meta = json.loads((folder / "run.json").read_text())
     meta["windows"] = [Window(**window) for window in meta["windows"]]
     return Meta(**meta)
 
@@ -231,11 +231,11 @@ def load(folder: Path) -> RunRecord:
         meta=load_meta(folder),
         timeline=[Event(**line) for line in _lines(folder / "timeline.jsonl")],
         streams=[
-            Record.from_json(path.stem, json.loads(path.read_text(encoding="utf-8")))
+            Record.from_json(path.stem, json.loads(path.read_text()))
             for path in sorted((folder / "streams").glob("*.json"))
         ],
         writes=[Write(**line) for line in _lines(folder / "writes.jsonl")],
-        final=Final(**json.loads((folder / "final.json").read_text(encoding="utf-8"))),
+        final=Final(**json.loads((folder / "final.json").read_text())),
     )
 
 
@@ -254,4 +254,4 @@ def _dump_lines(path: Path, lines: Iterable[Mapping[str, Any]]) -> None:
 
 
 def _lines(path: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in path.read_text(encoding="utf-8").splitlines()] if path.exists() else []
+    return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []

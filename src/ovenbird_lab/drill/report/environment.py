@@ -76,7 +76,7 @@ def _version_of(*argv: str) -> str:
 
 def _field(path: str, key: str) -> str:
     try:
-        text = Path(path).read_text(encoding="utf-8", errors="replace")
+        text = Path(path).read_text(errors="replace")
     except OSError:
         return UNKNOWN
     found = re.search(rf"^{key}\s*:\s*(.+)$", text, re.MULTILINE)

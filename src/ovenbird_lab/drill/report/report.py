@@ -68,7 +68,7 @@ def excerpt(log: Path, start_ns: int, end_ns: int) -> str:
     marked in place.
     """
     try:
-        with log.open(encoding="utf-8", errors="replace") as lines:
+        with log.open(errors="replace") as lines:
             return capped("".join(during(lines, start_ns, end_ns)))
     except OSError as error:
         return f"[this log could not be read: {error}]\n"

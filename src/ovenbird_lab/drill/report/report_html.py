@@ -41,11 +41,11 @@ def page(record: RunRecord, judged: Judged) -> str:
         autoescape=True, finalize=cleaned, trim_blocks=True, lstrip_blocks=True, undefined=StrictUndefined
     )
     environment.filters |= {"ms": _ms, "short": _short}
-    return environment.from_string(_FOLDER.joinpath("report.html.j2").read_text(encoding="utf-8")).render(
+    return environment.from_string(_FOLDER.joinpath("report.html.j2").read_text()).render(
         record=record,
         meta=meta,
         judged=judged,
-        style=Markup(_FOLDER.joinpath("report.css").read_text(encoding="utf-8")),
+        style=Markup(_FOLDER.joinpath("report.css").read_text()),
         when=datetime.fromtimestamp(meta.started_ns // NS_PER_S, UTC).strftime("%Y-%m-%d %H:%M:%S UTC"),
         headline=_headline(judged),
         over=over,

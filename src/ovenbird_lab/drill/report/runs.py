@@ -48,7 +48,7 @@ def open_record(folder: Path) -> RunRecord:
     """
     try:
         record = load(folder)
-        kept = json.loads((folder / TOTALS).read_text(encoding="utf-8"))
+        kept = json.loads((folder / TOTALS).read_text())
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise _unreadable(folder, error) from error
     wrong = differences(kept, totals(record))
@@ -88,7 +88,7 @@ def open_meta(folder: Path) -> Meta:
 def open_verdict(folder: Path) -> Judged:
     """Read the stored verdict of a run. Raises `UserError` if it is missing or unreadable."""
     try:
-        return Judged.from_json(json.loads((folder / VERDICT).read_text(encoding="utf-8")))
+        return Judged.from_json(json.loads((folder / VERDICT).read_text()))
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise UserError(
             f"this run's verdict cannot be read: {type(error).__name__}: {error}",

@@ -53,4 +53,4 @@ def _cluster(lab: Lab) -> Any:
 
 def _agent_starts(lab: Lab) -> list[int]:
     logs = (node.disk("/var/log/ovenbird/agent.log") for node in lab.nodes.values())
-    return [log.read_text("utf-8").count(AGENT_STARTED) for log in logs]
+    return [log.read_text().count(AGENT_STARTED) for log in logs]

@@ -73,7 +73,7 @@ class Soak:
                 if site.timeline.violations or (seconds is not None and time.monotonic() - began_s > seconds):
                     break
                 done.append(steps)
-                (self.folder / SCHEDULE).write_text(render(Schedule(shape=self.shape, rounds=tuple(done))), "utf-8")
+                (self.folder / SCHEDULE).write_text(render(Schedule(shape=self.shape, rounds=tuple(done))))
                 site.timeline.show(f"round {len(done)}")
                 try:
                     is_harmless = all(step.action.is_harmless for step in steps)

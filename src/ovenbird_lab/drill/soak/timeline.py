@@ -21,7 +21,7 @@ class Timeline:
 
     def note(self, text: str) -> None:
         """Record a detail, with the time in UTC as in the daemons' logs."""
-        with self._lock, self._file.open("a", encoding="utf-8") as file:
+        with self._lock, self._file.open("a") as file:
             file.write(f"{datetime.now(UTC).time().isoformat('milliseconds')}  {text}\n")
 
     def show(self, text: str) -> None:

@@ -170,7 +170,7 @@ def arp_arguments(lab: Lab, testbed: HasTestbed, *, duration_s: float) -> dict[s
 
 def arp_command(config: dict[str, Any]) -> list[str]:
     """Return the command line of the ARP probe."""
-    script = Path(arp_probe.__file__).read_text(encoding="utf-8")
+    script = Path(arp_probe.__file__).read_text()
     return [sys.executable, "-I", "-c", script, json.dumps(config)]
 
 

@@ -68,7 +68,7 @@ class ClockJump(Fault):
         agent, log = node.pids().get("agent"), node.logs().get("agent")
         if agent is None or log is None or not _is_marked(agent):
             return False
-        last = log.read_text(encoding="utf-8", errors="replace").rstrip().rpartition("\n")[2]
+        last = log.read_text(errors="replace").rstrip().rpartition("\n")[2]
         try:
             at_s = datetime.fromisoformat(json.loads(last)["at"]).timestamp()
         except ValueError, KeyError:

@@ -56,7 +56,7 @@ def ensure(file: StateFile) -> None:
         line = process.stdout.readline() if ready else b""
     found = Process.find(int(line)) if line.strip().isdigit() else None
     if found is None:
-        words = log.read_text(encoding="utf-8", errors="replace").strip()[-2000:]
+        words = log.read_text(errors="replace").strip()[-2000:]
         raise Unavailable("the lab's fault keeper process failed to start", subject=file.name, evidence=words)
     with file.change() as state:
         state.keeper = found

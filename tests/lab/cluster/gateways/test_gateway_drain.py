@@ -305,7 +305,7 @@ async def wait_resumed(node: Node) -> None:
     log = node.path("/var/log/ovn/ovn-controller.log")
 
     def has_resumed() -> bool:
-        output = log.read_text(encoding="utf-8")
+        output = log.read_text()
         return 0 <= output.rfind("execution pause") < output.rfind("execution resume") < output.rfind("force recompute")
 
     await eventually(has_resumed, within_s=30)

@@ -205,7 +205,7 @@ def test_member_rejoins_after_its_disk_was_full(breakable: Site) -> None:
     other = breakable.lab.node(next(name for name in CENTRALS if name != leader))
     for words in (("ls-add", "foreign"), ("ls-del", "foreign")) * 5:
         other.run(["ovn-nbctl", "--no-leader-only", "--timeout=20", "--wait=sb", *words], timeout_s=30).checked()
-    logs = [breakable.lab.node(leader).path(path).read_text(encoding="utf-8") for path in SERVER_LOGS]
+    logs = [breakable.lab.node(leader).path(path).read_text() for path in SERVER_LOGS]
     assert not [log for log in logs if "No space left" in log]
     frozen.heal()
     eventually_sync(lambda: raft_status(breakable.lab.node(leader), "nb") is None, within_s=20)

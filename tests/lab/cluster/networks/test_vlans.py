@@ -39,7 +39,7 @@ DECLARED = [
 @pytest.fixture(scope="module")
 def racks(whole: Site) -> Iterator[Site]:
     """The cluster with the example's networks and workloads."""
-    declared = EXAMPLE.read_text(encoding="utf-8")
+    declared = EXAMPLE.read_text()
     whole.apply(declared.replace("redirect: bridged", "redirect: bridged, failback_delay_s: 5"))
     for port, node in PLACES.items():
         spec = {"type": "namespace", "address": "dhcp"}

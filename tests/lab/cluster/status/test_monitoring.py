@@ -33,7 +33,7 @@ def shortened(alerts: str) -> str:
 
 def dashboard_queries() -> Iterator[str]:
     """Yield the queries of all dashboard panels."""
-    for panel in json.loads((EXAMPLES / "grafana.json").read_text(encoding="utf-8"))["panels"]:
+    for panel in json.loads((EXAMPLES / "grafana.json").read_text())["panels"]:
         yield from (target["expr"] for target in panel["targets"])
 
 

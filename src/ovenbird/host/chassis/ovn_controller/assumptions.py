@@ -98,7 +98,7 @@ class Assumptions:
 
 
 def _missing_text(pid: int, texts: tuple[str, ...]) -> str:
-    libraries = re.findall(r"/\S*lib(?:openvswitch|ofproto).*", Path(f"/proc/{pid}/maps").read_text("utf-8"))
+    libraries = re.findall(r"/\S*lib(?:openvswitch|ofproto).*", Path(f"/proc/{pid}/maps").read_text())
     for path in {f"/proc/{pid}/exe", *libraries}:
         with Path(path).open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
             texts = tuple(text for text in texts if content.find(text.encode()) < 0)

@@ -201,7 +201,7 @@ def _keepalived(site: Site, name: str, *, has_vmac: bool) -> Block:
     priority, vmac = 200 if name == "u1" else 100, "use_vmac" * has_vmac
     text = _KEEPALIVED.format(priority=priority, vmac=vmac, next_hop=NEXT_HOP, core_next_hop=CORE_NEXT_HOP)
     file = f"/run/keepalived-{name}"
-    site.lab.outside.path(f"{file}.conf").write_text(text, encoding="utf-8")
+    site.lab.outside.path(f"{file}.conf").write_text(text)
     # Both share /run, and one would not start while the other has locked any of these files.
     pid_files = (f"--{part}={file}-{part}.pid" for part in ("pid", "vrrp_pid", "checkers_pid", "bfd_pid"))
     argv = ["keepalived", "--dont-fork", "--vrrp", f"--use-file={file}.conf", *pid_files]
