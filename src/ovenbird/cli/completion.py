@@ -3,6 +3,8 @@
 import click
 from click.shell_completion import get_completion_class
 
+lazy from ovenbird.cli.main import cli
+
 SHELLS = ("bash", "zsh", "fish")
 
 
@@ -15,8 +17,6 @@ def completion(shell: str) -> None:
 
 def script(shell: str) -> str:
     """Return the completion script of a shell."""
-    from ovenbird.cli.main import cli
-
     found = get_completion_class(shell)
     assert found is not None
     source = found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source()

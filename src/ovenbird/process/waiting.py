@@ -15,6 +15,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextvars import ContextVar
 from typing import Protocol
+lazy import asyncio
 
 progress_display: ContextVar[Callable[[str], None] | None] = ContextVar("progress display", default=None)
 """Where a command shows the progress of long work (`process.progress`)."""
@@ -69,7 +70,6 @@ class _AsyncAttempts(AsyncIterator[None]):
         self._deadline, self._interval_s, self._has_begun = deadline, interval_s, False
 
     async def __anext__(self) -> None:
-        import asyncio  # noqa: PLC0415 - the CLI uses `attempts`, and starts faster without asyncio
 
         if self._has_begun:
             if not self._deadline.allows_sleep():
@@ -86,8 +86,6 @@ class _Event(Protocol):
 
 async def wait_event(event: _Event, timeout_s: float | None) -> bool:
     """Wait until the event is set, and return False if the timeout comes first. The event is not cleared."""
-    import asyncio  # noqa: PLC0415 - as above
-
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()

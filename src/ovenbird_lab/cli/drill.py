@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -19,10 +19,17 @@ from ovenbird_lab.cli.drill_live import heal_live, run_live
 from ovenbird_lab.cli.drill_report import compare, figures, goals, rejudge, report
 from ovenbird_lab.cli.drill_soak import soak
 from ovenbird_lab.cli.lab_name import open_lab
-
-if TYPE_CHECKING:
-    from ovenbird_lab.drill.catalogue.script import Drill
-    from ovenbird_lab.drill.run.suite import Finished, Suite
+lazy from ovenbird_lab.cli.drill_progress import Progress
+lazy from ovenbird_lab.cli.drill_report import several, several_text
+lazy from ovenbird_lab.drill.catalogue.all import select_drills
+lazy from ovenbird_lab.drill.catalogue.script import Drill
+lazy from ovenbird_lab.drill.report.runs import Run
+lazy from ovenbird_lab.drill.results.junit import junit as junit_text
+lazy from ovenbird_lab.drill.run.lab_api import LabApi
+lazy from ovenbird_lab.drill.run.runner import require
+lazy from ovenbird_lab.drill.run.setup import heal_leftovers
+lazy from ovenbird_lab.drill.run.suite import Finished, Suite
+lazy from ovenbird_lab.drill.watch.flow_recompute import describe_bursts
 
 EXIT = {"pass": 0, "fail": 1, "invalid": 6}
 REPORTS = Path("reports")
@@ -129,9 +136,6 @@ def run(
 
 def _selected_drills(names: Sequence[str], baseline: bool) -> list[Drill]:
     """Return the named drills. For "all" with --baseline, return only the drills that support a baseline."""
-    from ovenbird_lab.drill.catalogue.all import select_drills
-    from ovenbird_lab.drill.run.runner import require
-
     everything = "all" in names
     wanted = [one for one in select_drills(names) if one.has_baseline or not baseline or not everything]
     lab = open_lab(None)
@@ -142,9 +146,6 @@ def _selected_drills(names: Sequence[str], baseline: bool) -> list[Drill]:
 
 def _run_suite(wanted: Sequence[Drill], *, repeat: int, retries: int, **how: Any) -> tuple[list[Finished], Suite]:
     """Run drills on the selected lab with progress output, and return the finished runs and the suite."""
-    from ovenbird_lab.cli.drill_progress import Progress
-    from ovenbird_lab.drill.run.suite import Suite
-
     progress = Progress(wanted, repeat)
     suite = Suite(lab=open_lab(None), listener=progress, repeat=repeat, retries=retries, **how)
     with progress:
@@ -161,10 +162,6 @@ def _run_suite(wanted: Sequence[Drill], *, repeat: int, retries: int, **how: Any
 
 def _report(done: list[Finished], junit: Path | None, output: str) -> None:
     """Print a single run in detail, or several runs as a summary table or JSON list. Write JUnit if requested."""
-    from ovenbird_lab.cli.drill_report import several, several_text
-    from ovenbird_lab.drill.report.runs import Run
-    from ovenbird_lab.drill.results.junit import junit as junit_text
-
     if junit:
         junit.write_text(junit_text([(run.meta, run.judged, run.superseded) for run in done]))
 
@@ -220,7 +217,6 @@ def _flow_spread_lines(data: dict[str, Any]) -> list[str]:
 
 
 def _render_run(data: dict[str, Any]) -> str:
-    from ovenbird_lab.drill.watch.flow_recompute import describe_bursts
 
     def ms(value: float | None) -> str:
         return "-" if value is None else f"{value:.0f} ms"
@@ -266,8 +262,6 @@ def heal(live: bool) -> None:
     if live:
         heal_live()
         return
-    from ovenbird_lab.drill.run.lab_api import LabApi
-    from ovenbird_lab.drill.run.setup import heal_leftovers
 
     lab = open_lab(None)
     heal_leftovers(lab, LabApi(lab), say)

@@ -4,16 +4,14 @@ import os
 import signal
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
 
 from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird_lab.cli.lab import require_root
-
-if TYPE_CHECKING:
-    from ovenbird_lab.drill.connections.run import Outcome
+lazy from ovenbird_lab.drill.connections.run import MODES, Outcome, run_event
+lazy from ovenbird_lab.drill.connections.site import running_site
 
 EVENTS = ("drain", "power-loss")
 
@@ -52,9 +50,6 @@ def connections(count: int, idle_s: float, events: tuple[str, ...], gateway_mode
     balancers, and then drains the active gateway or cuts its power. Each change is repeated with replication off, which
     must break the connections.
     """
-    from ovenbird_lab.drill.connections.run import MODES, run_event
-    from ovenbird_lab.drill.connections.site import running_site
-
     outcomes: list[Outcome] = []
     with running_site(prepare_own_lab("connections"), mode=gateway_mode) as site:
         for event in dict.fromkeys(events or EVENTS):

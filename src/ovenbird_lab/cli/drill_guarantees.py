@@ -23,6 +23,13 @@ from ovenbird_lab.drill.guarantees.table import (
     Cell,
     Layout,
 )
+lazy from ovenbird_lab.drill.guarantees.ordinary.events import require_programs
+lazy from ovenbird_lab.drill.guarantees.ordinary.run import run_case as run_ordinary_case
+lazy from ovenbird_lab.drill.guarantees.ordinary.site import running_site as ordinary_site
+lazy from ovenbird_lab.drill.guarantees.results import publish
+lazy from ovenbird_lab.drill.guarantees.run import run_case
+lazy from ovenbird_lab.drill.guarantees.site import running_site
+lazy from ovenbird_lab.lab import pacemaker
 
 _ORDINARY_LABS = tuple(f"{uplink}-{DEDICATED}" for uplink in ordinary.UPLINKS)
 
@@ -75,9 +82,6 @@ def guarantees(
     (plain, vlan, bond or bgp) and a set of hosts (dedicated, three or two), such as vlan-two. The default is all
     twelve, which take about ten minutes each. Ordinary events run in plain-dedicated and bgp-dedicated.
     """
-    from ovenbird_lab.drill.guarantees.results import publish
-    from ovenbird_lab.lab import pacemaker
-
     layouts = [LAYOUTS[lab] for lab in dict.fromkeys(labs or (_ORDINARY_LABS if is_ordinary else LAYOUTS))]
     if problems := list(_misfits(labs, conditions, events, is_ordinary=is_ordinary)):
         raise click.UsageError("\n".join(problems))
@@ -128,8 +132,6 @@ def _misfits(
 
 
 def _cells(name: str, layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> Generator[Cell]:
-    from ovenbird_lab.drill.guarantees.run import run_case
-    from ovenbird_lab.drill.guarantees.site import running_site
 
     if cases := _cases(layout, conditions, events):
         with running_site(name, layout) as site:
@@ -144,11 +146,8 @@ def _cases(layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> 
 
 
 def _ordinary_cells(name: str, layout: Layout, events: Sequence[str]) -> Generator[ordinary.Cell]:
-    from ovenbird_lab.drill.guarantees.ordinary.events import require_programs
-    from ovenbird_lab.drill.guarantees.ordinary.run import run_case
-    from ovenbird_lab.drill.guarantees.ordinary.site import running_site
 
     if cases := [case for case in ordinary.cases(layout.uplink) if not events or case.event in events]:
         require_programs(case.event for case in cases)
-        with running_site(name, layout.uplink) as site:
-            yield from (run_case(site, case) for case in cases)
+        with ordinary_site(name, layout.uplink) as site:
+            yield from (run_ordinary_case(site, case) for case in cases)

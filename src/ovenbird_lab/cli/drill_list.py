@@ -7,16 +7,15 @@ import click
 from ovenbird.cli.shell.completion import complete_drills
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, wrapped_table
+lazy from ovenbird_lab.drill.catalogue.all import DRILLS, select_drills
+lazy from ovenbird_lab.drill.report.drill_description import drill_to_json, drill_to_text
+lazy from ovenbird_lab.drill.run.fault import UNAVAILABLE
 
 
 @click.command("list", epilog="Example: ovenbird drill list -o json")
 @output_option
 def list_(output: str) -> None:
     """List the drills and the unsupported faults."""
-    from ovenbird_lab.drill.catalogue.all import DRILLS
-    from ovenbird_lab.drill.report.drill_description import drill_to_json
-    from ovenbird_lab.drill.run.fault import UNAVAILABLE
-
     data = {"drills": [drill_to_json(one) for one in DRILLS], "unavailable_faults": dict(UNAVAILABLE)}
     emit(data, output, lambda: _render_list(data))
 
@@ -26,9 +25,6 @@ def list_(output: str) -> None:
 @output_option
 def describe(names: tuple[str, ...], output: str) -> None:
     """Show a drill's requirements, load, faults and limits."""
-    from ovenbird_lab.drill.catalogue.all import select_drills
-    from ovenbird_lab.drill.report.drill_description import drill_to_json, drill_to_text
-
     drills = select_drills(names)
     data = {"drills": [drill_to_json(one) for one in drills]}
     emit(data, output, lambda: "\n\n".join(drill_to_text(one) for one in drills))

@@ -3,33 +3,30 @@
 import asyncio
 import random
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy from collections.abc import Sequence
 
 import click
 
 from ovenbird.cli.shell.output import say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from ovenbird_lab.drill.catalogue.script import Drill
-    from ovenbird_lab.drill.live.host import LiveHost
-    from ovenbird_lab.drill.load.load import Stream
-    from ovenbird_lab.drill.run.suite import Finished
+lazy from ovenbird.client.client import Client
+lazy from ovenbird_lab.drill.catalogue.all import DRILLS, select_drills
+lazy from ovenbird_lab.drill.catalogue.script import Drill
+lazy from ovenbird_lab.drill.judge.judge import judge
+lazy from ovenbird_lab.drill.live import guard
+lazy from ovenbird_lab.drill.live import streams as found
+lazy from ovenbird_lab.drill.live.host import LiveHost
+lazy from ovenbird_lab.drill.live.run import make_fault, run
+lazy from ovenbird_lab.drill.load.load import Stream
+lazy from ovenbird_lab.drill.report.report import folder_name, write_report
+lazy from ovenbird_lab.drill.run.suite import Finished
 
 
 def run_live(
     names: Sequence[str], *, streams: Sequence[str], gateway: str, seed: int | None, repeat: int, reports: Path
 ) -> list[Finished]:
     """Run safe drills on this cluster and return the runs. Nothing runs unless every selected drill is safe."""
-    from ovenbird_lab.drill.catalogue.all import DRILLS, select_drills
-    from ovenbird_lab.drill.live import guard
-    from ovenbird_lab.drill.live import streams as found
-    from ovenbird_lab.drill.live.host import LiveHost
-    from ovenbird_lab.drill.live.run import make_fault
-
     servers = click.get_current_context().find_object(Servers) or Servers()
     if servers.lab:
         raise UserError(
@@ -53,11 +50,6 @@ def run_live(
 def _run_once(
     host: LiveHost, drill: Drill, flows: Sequence[Stream], gateway: str, seed: int, reports: Path
 ) -> Finished:
-    from ovenbird.client.client import Client
-    from ovenbird_lab.drill.judge.judge import judge
-    from ovenbird_lab.drill.live.run import run
-    from ovenbird_lab.drill.report.report import folder_name, write_report
-    from ovenbird_lab.drill.run.suite import Finished
 
     say(f"{drill.name}: seed {seed}")
     api = Client(host.sockets)
@@ -73,8 +65,6 @@ def _run_once(
 
 def heal_live() -> None:
     """Undrain the gateways that an interrupted live drill left drained."""
-    from ovenbird_lab.drill.live import guard
-
     servers = click.get_current_context().find_object(Servers) or Servers()
     healed = guard.undrain_recorded(servers.sockets())
     say("\n".join(f"healed: drain of {name}" for name in healed) or "there is nothing to heal")

@@ -3,17 +3,26 @@
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from ovenbird.cli.shell.output import emit, output_option, table
 from ovenbird.model.errors import UserError
-
-if TYPE_CHECKING:
-    from ovenbird_lab.drill.record.record import Meta
-    from ovenbird_lab.drill.report.runs import Run
-    from ovenbird_lab.drill.results.judged import Judged
+lazy from ovenbird_lab.drill.benchmarks import comparison, failover, kernel, upgrade
+lazy from ovenbird_lab.drill.benchmarks import figures as published
+lazy from ovenbird_lab.drill.benchmarks import goals as goals_report
+lazy from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS, select_drills
+lazy from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
+lazy from ovenbird_lab.drill.catalogue.many_routers import MANY
+lazy from ovenbird_lab.drill.record.record import Meta
+lazy from ovenbird_lab.drill.report import runs
+lazy from ovenbird_lab.drill.report.report import rejudge as rejudge_run
+lazy from ovenbird_lab.drill.report.report import render
+lazy from ovenbird_lab.drill.report.runs import PAGE, Run
+lazy from ovenbird_lab.drill.results.compare import compare as compared
+lazy from ovenbird_lab.drill.results.judged import Judged
+lazy from ovenbird_lab.drill.results.repeats import repeats
 
 EXIT = {"pass": 0, "fail": 1, "invalid": 6}
 FIGURES = (
@@ -41,9 +50,6 @@ def report(folder: Path, output: str) -> None:
 
     FOLDER is the folder of one run, or a folder with several runs, whose measurements are then summarized.
     """
-    from ovenbird_lab.drill.report import runs
-    from ovenbird_lab.drill.report.report import render
-
     found = [render(path) for path in runs.find(folder)]
     if len(found) == 1:
         data = {**_summary(found[0]), **found[0].judged.to_json()}
@@ -62,9 +68,6 @@ def compare(before: Path, after: Path, output: str) -> None:
     Differences smaller than the machine's noise are marked as such. Folders with several drills are compared drill by
     drill.
     """
-    from ovenbird_lab.drill.report import runs
-    from ovenbird_lab.drill.results.compare import compare as compared
-
     sides = [_by_drill(runs.open_all(folder)) for folder in (before, after)]
     if all(len(side) == 1 for side in sides):
         result = compared(*(next(iter(side.values())) for side in sides)).to_json()
@@ -92,11 +95,6 @@ def rejudge(folder: Path, output: str) -> None:
 
     Shows what changed, and rewrites the run's verdict and HTML report. The recorded data is not modified.
     """
-    from ovenbird_lab.drill.catalogue.all import BY_NAME
-    from ovenbird_lab.drill.report import runs
-    from ovenbird_lab.drill.report.report import rejudge as rejudge_run
-    from ovenbird_lab.drill.results.compare import compare as compared
-
     name = runs.open_record(folder).meta.drill
     if name not in BY_NAME:
         raise UserError(f"the current catalogue has no drill {name}", code="no_drill", hint="see `ovenbird drill list`")
@@ -139,10 +137,6 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, is_kernel_se
     Writes figures.json, and the page figures.md next to it (reference/benchmarks.md if the directory has a reference
     subdirectory, as docs/ does). Only the rows of the drills in these runs are replaced.
     """
-    from ovenbird_lab.drill.benchmarks import comparison, failover, upgrade
-    from ovenbird_lab.drill.benchmarks import figures as published
-    from ovenbird_lab.drill.report import runs
-
     # Runs on live clusters are not published: they are not comparable with runs in labs.
     of_machines = [folder / file for folder in folders for file in (upgrade.FILE, failover.FILE)]
     of_machines = [file for file in of_machines if file.exists()]
@@ -163,13 +157,6 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, is_kernel_se
 
 def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     """Merge new results into figures.json and regenerate the page; return its path and the merged results."""
-    from ovenbird_lab.drill.benchmarks import comparison, failover, kernel, upgrade
-    from ovenbird_lab.drill.benchmarks import figures as published
-    from ovenbird_lab.drill.benchmarks import goals as goals_report
-    from ovenbird_lab.drill.catalogue.all import DRILLS
-    from ovenbird_lab.drill.catalogue.gateways import FORWARDING, GATEWAYS
-    from ovenbird_lab.drill.catalogue.many_routers import MANY
-
     source = into / "figures.json"
     try:
         existing = json.loads(source.read_text()) if source.exists() else {}
@@ -215,11 +202,6 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
 
     FOLDER holds the runs. With --todo it may be empty, and each line has the form LAB DRILL ours|stock RUNS SECONDS.
     """
-    from ovenbird_lab.drill.benchmarks import figures as published
-    from ovenbird_lab.drill.benchmarks import goals as goals_report
-    from ovenbird_lab.drill.catalogue.all import select_drills
-    from ovenbird_lab.drill.report import runs
-
     found = runs.open_summaries(folder)
     if found and not todo:
         found = runs.open_all(folder)
@@ -256,7 +238,6 @@ def _title(run: Run) -> str:
 
 
 def _summary(run: Run) -> dict[str, Any]:
-    from ovenbird_lab.drill.report.runs import PAGE
 
     meta: Meta = run.meta
     return {"seed": meta.seed, "baseline": meta.baseline, "folder": str(run.folder), "page": str(run.folder / PAGE)}
@@ -285,8 +266,6 @@ def _one(run: Run) -> str:
 
 def several(found: Sequence[Run]) -> dict[str, Any]:
     """Return the measurements of several runs by drill, and the location of each run."""
-    from ovenbird_lab.drill.results.repeats import repeats
-
     groups: dict[str, list[Run]] = {}
     for run in found:
         groups.setdefault(_title(run), []).append(run)

@@ -13,6 +13,10 @@ from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import require_root
 from ovenbird_lab.cli.lab_name import explicit_lab_name
+lazy from ovenbird.model.input.text import decoded
+lazy from ovenbird_lab.drill.soak import schedule
+lazy from ovenbird_lab.drill.soak.actions import RAFT
+lazy from ovenbird_lab.drill.soak.run import SCHEDULE, Soak
 
 SHAPES = ("three", "seven", "pair", "site")
 DEFAULT_MINUTES = 15.0
@@ -67,11 +71,6 @@ def soak(
     clients make changes and workloads send traffic. The cluster must then become healthy again. The run ends after
     the first round in which a check fails, and leaves its schedule, a timeline, the logs and a support bundle.
     """
-    from ovenbird.model.input.text import decoded
-    from ovenbird_lab.drill.soak import schedule
-    from ovenbird_lab.drill.soak.actions import RAFT
-    from ovenbird_lab.drill.soak.run import SCHEDULE, Soak
-
     if replay is not None:
         if (seed, minutes, shape) != (None, None, None) or harmless:
             message = "--replay cannot be combined with --seed, --minutes, --shape or --harmless"

@@ -6,7 +6,7 @@ import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -26,11 +26,13 @@ from ovenbird_lab.cli.lab_name import (
     open_lab,
     resolve_lab_name,
 )
-
-if TYPE_CHECKING:
-    from ovenbird_lab.lab.lab import Lab
-    from ovenbird_lab.lab.node import Node
-    from ovenbird_lab.lab.topology import LabSpec
+lazy from ovenbird_lab.lab.faults import active
+lazy from ovenbird_lab.lab.lab import Lab, remove
+lazy from ovenbird_lab.lab.node import ALIASES, Node
+lazy from ovenbird_lab.lab.readiness import wait_ready
+lazy from ovenbird_lab.lab.spec import from_yaml, sized
+lazy from ovenbird_lab.lab.state import StateFile, names
+lazy from ovenbird_lab.lab.topology import LabSpec
 
 NEWER = "created by a newer version of Ovenbird"
 
@@ -95,9 +97,6 @@ def up(
     The cluster is built with `ovenbird init` and `ovenbird join`, as on real hosts. On an existing lab, the command
     starts whatever is not running, joins nodes that are not in the cluster, and reports what it did.
     """
-    from ovenbird_lab.lab.lab import Lab
-    from ovenbird_lab.lab.readiness import wait_ready
-
     name = explicit_lab_name(_one_name(lab_name, name)) or DEFAULT
     require_root()
     started = time.monotonic()
@@ -116,9 +115,6 @@ def up(
 
 def _requested_spec(name: str, sizes: dict[str, Any], file: Path | None) -> LabSpec:
     """Return the topology that the options request. Without options, an existing lab keeps its topology."""
-    from ovenbird_lab.lab.spec import from_yaml, sized
-    from ovenbird_lab.lab.state import StateFile
-
     if file is not None:
         if sizes:
             raise UserError(
@@ -139,9 +135,6 @@ def down(lab_names: tuple[str, ...], name: str | None, every: bool) -> None:
 
     This removes its processes, namespaces, links, mounts and files. The command is idempotent.
     """
-    from ovenbird_lab.lab.lab import remove
-    from ovenbird_lab.lab.state import names
-
     if every and lab_names:
         raise click.UsageError("specify NAME or --all, not both")
     wanted = lab_names if len(lab_names) > 1 else ()
@@ -188,8 +181,6 @@ lab.add_command(_ls, "ls")
 @output_option
 def ps(name: str | None, output: str) -> None:
     """List the nodes of one lab, or of all labs."""
-    from ovenbird_lab.lab.lab import Lab
-
     one = explicit_lab_name(name)
     found = {one: Lab.open(one)} if one else _labs()
     rows = [row for each in found.values() if each for row in _rows(each)]
@@ -213,9 +204,6 @@ def _cell(key: str, value: Any) -> Any:
 
 def _labs() -> dict[str, Lab | None]:
     """Return the labs on this machine by name, with None for a lab that a newer version created."""
-    from ovenbird_lab.lab.lab import Lab
-    from ovenbird_lab.lab.state import StateFile, names
-
     found: dict[str, Lab | None] = {}
     for name in names():
         with suppress(Refused):
@@ -227,7 +215,6 @@ def _labs() -> dict[str, Lab | None]:
 
 
 def _rows(found: Lab) -> list[dict[str, Any]]:
-    from ovenbird_lab.lab.faults import active
 
     faults = active(found)
     return [
@@ -287,8 +274,6 @@ def logs(name: str | None, node: str, daemon: str | None, follow: bool, lines: i
 
     This also works for a node that is powered off. Without DAEMON, list the node's logs.
     """
-    from ovenbird_lab.lab.node import ALIASES
-
     found = open_lab(name).node(node).logs()
     if daemon is None:
         for key, path in found.items():

@@ -3,16 +3,19 @@
 Each command injects one fault and verifies that it took effect before it returns.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import signal
 
 import click
 
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird_lab.cli.lab_name import complete_lab_nodes, name_option, open_lab
-
-if TYPE_CHECKING:
-    from ovenbird_lab.lab.faults import Fault
+lazy from ovenbird.model.errors import UserError
+lazy from ovenbird.model.input.yaml import load
+lazy from ovenbird_lab.drill.run.fault import UNAVAILABLE, make_fault, parameters
+lazy from ovenbird_lab.lab.faults import KINDS, Fault, Kill, LinkDown, Partition, PowerOff, Stop, active
+lazy from ovenbird_lab.lab.faults import heal as heal_all
 
 
 @click.group(epilog="Example: ovenbird lab fault partition g1 --plane control; ovenbird lab fault heal")
@@ -33,10 +36,6 @@ def _inject(wanted: Fault) -> None:
 @click.option("--signal", "number", type=click.Choice(["KILL", "TERM"]), default="KILL", show_default=True)
 def kill(name: str | None, node: str, daemon: str, number: str) -> None:
     """Kill a daemon; the node's agent may restart it."""
-    import signal
-
-    from ovenbird_lab.lab.faults import Kill
-
     chosen = signal.Signals[f"SIG{number}"]
     _inject(Kill(lab=open_lab(name), node=node, daemon=daemon, number_of_signal=chosen))
 
@@ -47,8 +46,6 @@ def kill(name: str | None, node: str, daemon: str, number: str) -> None:
 @click.argument("daemon")
 def stop(name: str | None, node: str, daemon: str) -> None:
     """Freeze a daemon with SIGSTOP; its sockets stay open."""
-    from ovenbird_lab.lab.faults import Stop
-
     _inject(Stop(lab=open_lab(name), node=node, daemon=daemon))
 
 
@@ -57,8 +54,6 @@ def stop(name: str | None, node: str, daemon: str) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 def power_off(name: str | None, node: str) -> None:
     """Power off a node: kill all its processes, keep its disk."""
-    from ovenbird_lab.lab.faults import PowerOff
-
     _inject(PowerOff(lab=open_lab(name), node=node))
 
 
@@ -80,8 +75,6 @@ def link_down(name: str | None, node: str, interface: str) -> None:
 
     eth0 is the underlay, eth1 the uplink, eth3 a separate tunnel network, and eth4 the second member of a bond.
     """
-    from ovenbird_lab.lab.faults import LinkDown
-
     _inject(LinkDown(lab=open_lab(name), node=node, interface=interface))
 
 
@@ -91,8 +84,6 @@ def link_down(name: str | None, node: str, interface: str) -> None:
 @click.argument("interface")
 def link_up(name: str | None, node: str, interface: str) -> None:
     """Bring an interface's link back up."""
-    from ovenbird_lab.lab.faults import LinkDown, active
-
     found = open_lab(name)
     down = [each for each in active(found) if isinstance(each, LinkDown) and each.node == node]
     for each in [each for each in down if each.interface == interface] or [
@@ -108,8 +99,6 @@ def link_up(name: str | None, node: str, interface: str) -> None:
 @click.argument("daemon", required=False, type=WORD)
 def proceed(name: str | None, node: str, daemon: str | None) -> None:
     """Resume the frozen daemons of a node."""
-    from ovenbird_lab.lab.faults import Stop, active
-
     for each in active(open_lab(name)):
         if isinstance(each, Stop) and each.node == node and daemon in (None, each.daemon):
             each.heal()
@@ -135,8 +124,6 @@ def partition(name: str | None, nodes: tuple[str, ...], peers: tuple[str, ...], 
 
     The given NODES form one side of the partition and can still reach each other.
     """
-    from ovenbird_lab.lab.faults import Partition
-
     lab = open_lab(name)
     _inject(Partition(lab=lab, nodes=nodes, peers=peers, direction=direction, plane=plane))  # type: ignore[arg-type]
 
@@ -157,10 +144,6 @@ def inject(
     name: str | None, kind: str, nodes: tuple[str, ...], settings: tuple[str, ...], limit_s: float | None
 ) -> None:
     """Inject any kind of fault, with an optional time limit."""
-    from ovenbird.model.errors import UserError
-    from ovenbird.model.input.yaml import load
-    from ovenbird_lab.drill.run.fault import make_fault
-
     values = {}
     for item in settings:
         key, found, value = item.partition("=")
@@ -181,9 +164,6 @@ def kinds(output: str) -> None:
 
     Faults that cannot be injected are listed with the reason.
     """
-    from ovenbird_lab.drill.run.fault import UNAVAILABLE, parameters
-    from ovenbird_lab.lab.faults import KINDS
-
     found: list[dict[str, Any]] = [
         {"kind": kind, "what": (cls.__doc__ or "").partition("\n")[0], "parameters": dict(parameters(kind))}
         for kind, cls in KINDS.items()
@@ -205,8 +185,6 @@ def kinds(output: str) -> None:
 @click.argument("node", required=False, type=WORD, shell_complete=complete_lab_nodes)
 def heal(name: str | None, node: str | None) -> None:
     """Heal all active faults, or those of one node."""
-    from ovenbird_lab.lab.faults import heal as heal_all
-
     healed = heal_all(open_lab(name), node=node or "")
     for each in healed:
         say(f"healed: {each.describe()}")
@@ -219,8 +197,6 @@ def heal(name: str | None, node: str | None) -> None:
 @output_option
 def show(name: str | None, output: str) -> None:
     """List the active faults."""
-    from ovenbird_lab.lab.faults import active
-
     faults = active(open_lab(name))
     data = [{"id": each.number, "kind": each.kind, "limit_s": each.limit_s, **each.parameters()} for each in faults]
     rows = [[each.number, each.kind, each.describe()] for each in faults]

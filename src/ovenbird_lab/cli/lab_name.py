@@ -1,7 +1,7 @@
 """Selects the lab of a `lab` command: --name, then --lab or OVENBIRD_LAB, then the only existing lab, then "demo"."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -9,9 +9,8 @@ from ovenbird.cli.shell.completion import complete_labs, quietly
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
-
-if TYPE_CHECKING:
-    from ovenbird_lab.lab.lab import Lab
+lazy from ovenbird_lab.lab.lab import Lab
+lazy from ovenbird_lab.lab.state import names
 
 DEFAULT = "demo"
 
@@ -35,8 +34,6 @@ def explicit_lab_name(name: str | None) -> str:
 
 def resolve_lab_name(name: str | None) -> str:
     """Return the name of the selected lab. Raises `UserError` if there are several and none was named."""
-    from ovenbird_lab.lab.state import names
-
     if name := explicit_lab_name(name):
         return name
     have = names()
@@ -51,13 +48,10 @@ def resolve_lab_name(name: str | None) -> str:
 
 def open_lab(name: str | None) -> Lab:
     """Open the selected lab. Raises `UserError` if it does not exist."""
-    from ovenbird_lab.lab.lab import Lab
-
     return Lab.open(resolve_lab_name(name))
 
 
 def _lab_nodes(ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.lab.lab import Lab
 
     lab = Lab.open(resolve_lab_name(ctx.params.get("name") or ctx.find_root().params.get("lab")))
     return [*lab.nodes, lab.outside.name]

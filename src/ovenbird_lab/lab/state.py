@@ -15,14 +15,13 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird_lab.lab.process import Process, boot_id
 from ovenbird_lab.lab.topology import LAB_NAME
-
-if TYPE_CHECKING:
-    from ovenbird_lab.lab.topology import LabSpec
+lazy from ovenbird_lab.lab import spec as specs
+lazy from ovenbird_lab.lab.topology import LabSpec
 
 ROOT = Path("/var/lib/ovenbird-lab")
 
@@ -115,7 +114,6 @@ class StateFile:
         return found
 
     def _spec(self, data: dict[str, Any]) -> LabSpec:
-        from ovenbird_lab.lab import spec as specs  # noqa: PLC0415 - finding a lab's API must not load pydantic
 
         if (known := self._parsed) is not None and known[0] == data:
             return known[1]
@@ -134,8 +132,6 @@ class StateFile:
 
     def write(self, state: State) -> None:
         """Replace the state file atomically."""
-        from ovenbird_lab.lab import spec as specs  # noqa: PLC0415 - see `_spec`
-
         data: Mapping[str, Any] = {
             "spec": specs.to_data(state.spec),
             "boot": state.boot,

@@ -21,6 +21,8 @@ from ovenbird.process.atomic_file import rename, write_atomically
 from ovenbird.process.system.cluster_uuid import read_cluster_uuid
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.tasks import first_of
+lazy from ovenbird.host.bgp.bird import stop_leftover
+lazy from ovenbird.host.ipsec.tunnels import remove_ipsec
 
 HOST_LEFT = "host.left"
 CA_KEY_DELETED = "authority.key_given_up"
@@ -72,13 +74,9 @@ async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: b
 
 async def stop_forwarding(cluster: Cluster, layout: Layout, *, deletes_chassis: bool = False) -> None:
     """Stop serving routers and workloads, and stop advertising routes."""
-    from ovenbird.host.bgp.bird import stop_leftover  # noqa: PLC0415 - slow to import, and rarely needed
-
     await stop_leftover(layout)
     await withdraw(cluster, layout, deletes_chassis=deletes_chassis)
     if layout.ipsec_policies.exists():
-        from ovenbird.host.ipsec.tunnels import remove_ipsec  # noqa: PLC0415
-
         await remove_ipsec(layout)
 
 

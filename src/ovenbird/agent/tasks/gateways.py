@@ -6,7 +6,6 @@ This module is imported late, because starting the daemons does not need it.
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from ovenbird.agent.sections import Section
 from ovenbird.agent.tasks.address_conflicts import AddressSurvey
@@ -38,9 +37,8 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import ADDRESSES_MARK
 from ovenbird.process.system.keys import tls_of
-
-if TYPE_CHECKING:
-    from ovenbird.host.bgp.bird import Bird
+lazy from ovenbird.host.bgp.bird import Bird
+lazy from ovenbird.host.bgp.routes import Routed
 
 
 def address_section(
@@ -94,8 +92,6 @@ def gateway_tasks(
     tasks: dict[str, Callable[[], Awaitable[None]]] = {}
     routed = None
     if host.bgp is not None and bird is not None:
-        from ovenbird.host.bgp.routes import Routed
-
         routed = Routed(host.bgp, chassis, layout, marks.client)
         tasks |= {"routed": routed.run, "bird": bird.run}
     tasks |= {

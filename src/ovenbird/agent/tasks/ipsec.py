@@ -1,15 +1,12 @@
 """Starts the encryption of tunnels when it is first needed. Until then, its modules are not even loaded."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.cluster import Cluster, Host, IpsecStage
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
-
-if TYPE_CHECKING:
-    from ovenbird.host.ipsec.tunnels import EncryptedTunnels
+lazy from ovenbird.host.ipsec.tunnels import EncryptedTunnels
 
 
 class IpsecTask:
@@ -36,7 +33,6 @@ class IpsecTask:
     async def run(self) -> None:
         """Run until cancelled."""
         await self._needed.wait()
-        from ovenbird.host.ipsec.tunnels import EncryptedTunnels  # noqa: PLC0415
 
         self._tunnels = EncryptedTunnels(*self._arguments)
         await self._tunnels.run()

@@ -39,6 +39,8 @@ from ovenbird.process.system.endpoint import endpoint_problem
 from ovenbird.process.system.keys import local_secrets
 from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 from ovenbird.process.tasks import in_detached_thread
+lazy from ovenbird.host.ipsec import checks
+lazy from ovenbird.pki.certificate_renewal import post_to_central
 
 _log = logging.getLogger(__name__)
 
@@ -71,7 +73,6 @@ class LogSender(RequestHandler[LogRequest, LogReport]):
             return LogReport(id=request.id, trouble=str(error) or type(error).__name__)
 
     def _send(self, request: LogRequest, packed: str) -> None:
-        from ovenbird.pki.certificate_renewal import post_to_central  # noqa: PLC0415 - slow to import, and only needed with TLS
 
         cluster = self._cluster()
         central = next((host for host in cluster.centrals if host.name == request.send_to), None)
@@ -124,7 +125,6 @@ class IpsecCheck(RequestHandler[IpsecCheckRequest, IpsecCheckReport]):
         self._node = node
 
     async def _execute(self, request: IpsecCheckRequest) -> IpsecCheckReport | None:
-        from ovenbird.host.ipsec import checks  # noqa: PLC0415 - rarely needed
 
         return await checks.check_host(self._node, request) if self._node in request.endpoints else None
 

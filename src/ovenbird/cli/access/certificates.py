@@ -14,6 +14,7 @@ from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
+lazy from ovenbird.pki.external_ca import read_ca_files
 
 
 def ca_options(function: Any) -> Any:
@@ -35,7 +36,6 @@ def read_ca_options(ca_cert: Path | None, ca_key: Path | None) -> dict[str, str]
         return {}
     if ca_cert is None or ca_key is None:
         raise UserError("an external CA needs both a certificate and its key", hint="give both --ca-cert and --ca-key")
-    from ovenbird.pki.external_ca import read_ca_files
 
     certificate, key = read_ca_files(ca_cert, ca_key)
     return {"certificate": certificate, "key": key}

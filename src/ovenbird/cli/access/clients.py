@@ -20,6 +20,8 @@ from ovenbird.client.client import path_to
 from ovenbird.model.errors import UserError
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.waiting import attempts
+lazy from ovenbird.pki.ca import new_key, request
+lazy from ovenbird.pki.key_files import write_secret
 
 FILES = ("ca.pem", "cert.pem", "key.pem")
 
@@ -239,8 +241,6 @@ def _certify(
     servers: Servers, path: str, body: Mapping[str, Any], name: str, given: Path | None, valid_days: int, output: str
 ) -> None:
     """Get a certificate for a new key, write both, and print the configuration. The key never leaves this host."""
-    from ovenbird.pki.ca import new_key, request
-
     key, directory = new_key(), _directory_of(name, given)
     _check_writable(directory)
     answer = servers.client().post(path, {**body, "request": request(key, "client"), "valid_s": valid_days * DAY_S})
@@ -269,8 +269,6 @@ def _not_writable(directory: Path, error: OSError, then: str) -> UserError:
 
 def _write_files(directory: Path, texts: Mapping[str, str]) -> None:
     """Replace the files, and keep their owner, because the client may read them in place."""
-    from ovenbird.pki.key_files import write_secret
-
     for name, text in texts.items():
         file = directory / name
         before = file.stat() if file.exists() else None

@@ -3,7 +3,7 @@
 import re
 import sys
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,9 +14,9 @@ from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
-
-if TYPE_CHECKING:
-    from ovenbird.pki.tokens import LoginToken
+lazy from ovenbird.cli.shell.api_client import RemoteClient
+lazy from ovenbird.client.remote import RemoteServer
+lazy from ovenbird.pki.tokens import LoginToken, pinned_certificates, read_login
 
 STDIN = "-"
 REQUEST_TIMEOUT_S = 10.0
@@ -43,8 +43,6 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
     The cluster becomes the current context. Commands use it unless you pass --server, --lab or --context, or run them
     on a central host.
     """
-    from ovenbird.pki.tokens import read_login
-
     if not token and sys.stdin.isatty():
         token = click.prompt("Token", hide_input=True, err=True)
     login_token = read_login(sys.stdin.read() if token in ("", STDIN) else token)
@@ -65,10 +63,6 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
 
 def _fetch_context(login_token: LoginToken) -> contexts.Context:
     """Verify the cluster's CA against the token, then fetch the context from the cluster."""
-    from ovenbird.cli.shell.api_client import RemoteClient
-    from ovenbird.client.remote import RemoteServer
-    from ovenbird.pki.tokens import pinned_certificates
-
     unverified = RemoteClient([RemoteServer(address) for address in login_token.doors])
     answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
     trusted = next(filter(None, (pinned_certificates(each, login_token.authorities) for each in answers)), "")

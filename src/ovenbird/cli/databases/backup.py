@@ -3,7 +3,14 @@
 import os
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+lazy import json
+lazy import logging
+lazy import shutil
+lazy import sys
+lazy from dataclasses import asdict
+lazy from tempfile import TemporaryDirectory
 
 import click
 
@@ -13,14 +20,20 @@ from ovenbird.cli.shell.options import force_option
 from ovenbird.cli.shell.output import emit, output_option, say, table, visible
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.process.waiting import retry
-
-if TYPE_CHECKING:
-    from ovenbird.central.backups.backups import BackupMetadata, Backups, Rows, Unpacked
-    from ovenbird.client.client import Client
-    from ovenbird.model.cluster import Cluster, Host
-    from ovenbird.model.errors import Problem
-    from ovenbird.model.layout import Layout
-    from ovenbird.operations.databases.backup_foreign_rows import Restored
+lazy from ovenbird.agent.cluster_config import read_cluster_config
+lazy from ovenbird.agent.identity import find_host, node_name
+lazy from ovenbird.central.backups import transfer
+lazy from ovenbird.central.backups.backups import UNPACKED_PREFIX, BackupMetadata, Backups, Rows, Unpacked, unpack
+lazy from ovenbird.central.backups.export import read_exports
+lazy from ovenbird.cli.databases import backup_foreign_rows
+lazy from ovenbird.client.client import MAX_REQUEST_BYTES, Client
+lazy from ovenbird.model.cluster import Cluster, Database, Host
+lazy from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable, UserError
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.operations.databases.backup_foreign_rows import ForeignRestore, Mode, Restored
+lazy from ovenbird.plan.backups import nb_restore
+lazy from ovenbird.plan.backups.hosts import join_options
+lazy from ovenbird.plan.operations.replacement import is_central
 
 RESTORE_TIMEOUT_S = 120.0
 RETRY_S = 0.5
@@ -52,8 +65,6 @@ def create(file: Path | None, root: Path, node: str, output: str) -> None:
     Run this on a central host. Without FILE, the backup is stored with the automatic ones. Use - as FILE to write it to
     stdout, for example to copy it to another machine over SSH.
     """
-    import asyncio
-
     backups = _local_backups(root, node)
     if file == STDOUT:
         return _send(backups)
@@ -63,12 +74,6 @@ def create(file: Path | None, root: Path, node: str, output: str) -> None:
 
 def _send(backups: Backups) -> None:
     """Create a backup, and write it to stdout once it is complete."""
-    import asyncio
-    import shutil
-    import sys
-
-    from ovenbird.model.errors import UserError
-
     if sys.stdout.isatty():
         raise UserError(
             "refusing to write a backup to a terminal",
@@ -85,9 +90,6 @@ def _send(backups: Backups) -> None:
 @output_option
 def list_(output: str) -> None:
     """List the backups stored on this host."""
-    from ovenbird.central.backups.export import read_exports
-    from ovenbird.model.layout import Layout
-
     exports = read_exports(Layout())
     found: list[dict[str, Any]] = [
         {
@@ -117,11 +119,6 @@ def verify(file: Path, output: str) -> None:
     Opens every database in FILE, and shows the options of `init` and `join` for replacements of its central hosts. The
     cluster is not changed.
     """
-    import asyncio
-
-    from ovenbird.plan.backups.hosts import join_options
-    from ovenbird.plan.operations.replacement import is_central
-
     unpacked = _unpack(file)
     about = asyncio.run(unpacked.verify())
     hosts, _ = asyncio.run(unpacked.members())
@@ -166,11 +163,6 @@ def restore(
     The rows that Neutron, Incus or ovn-nbctl wrote come back with their UUIDs if NB is new, as after the loss of all
     central hosts. In an NB that is in use, that takes --foreign-rows. Both need root on a central host.
     """
-    import asyncio
-    from dataclasses import asdict
-
-    from ovenbird.cli.databases import backup_foreign_rows
-
     if hosts and options["foreign_rows"]:
         raise click.UsageError("--hosts restores no NB rows, so it takes no --foreign-rows.")
     unpacked = _unpack(file)
@@ -199,11 +191,6 @@ def restore(
 
 def _unpack(file: Path) -> Unpacked:
     """Unpack a backup into a directory that is removed when the command ends."""
-    import asyncio
-    from tempfile import TemporaryDirectory
-
-    from ovenbird.central.backups.backups import UNPACKED_PREFIX, unpack
-
     directory = click.get_current_context().with_resource(TemporaryDirectory(prefix=UNPACKED_PREFIX))
     return asyncio.run(unpack(file, Path(directory)))
 
@@ -212,16 +199,6 @@ def _restore_all(
     api: Client, unpacked: Unpacked, body: dict[str, Any], southbound: Rows, *, is_others: bool, **options: Any
 ) -> tuple[dict[str, Any], Restored | None, list[Problem]]:
     """Restore the objects, and the foreign rows if there are any and this host can. Return the API's response too."""
-    import asyncio
-    import logging
-
-    from ovenbird.central.backups import transfer
-    from ovenbird.cli.databases import backup_foreign_rows
-    from ovenbird.model.cluster import Database
-    from ovenbird.model.errors import Refused
-    from ovenbird.model.layout import Layout
-    from ovenbird.operations.databases.backup_foreign_rows import ForeignRestore, Mode
-    from ovenbird.plan.backups import nb_restore
 
     def post(request: dict[str, Any]) -> dict[str, Any]:
         return api.post("/v1/restore", request, timeout_s=RESTORE_TIMEOUT_S)
@@ -249,10 +226,6 @@ def _restore_all(
 
 def _with_southbound(body: dict[str, Any], southbound: Rows) -> dict[str, Any]:
     """Add the SB rows to a request, unless they make it too large to send."""
-    import json
-
-    from ovenbird.client.client import MAX_REQUEST_BYTES
-
     whole = {**body, "southbound": southbound}
     if len(json.dumps(whole)) <= MAX_REQUEST_BYTES:
         return whole
@@ -262,7 +235,6 @@ def _with_southbound(body: dict[str, Any], southbound: Rows) -> dict[str, Any]:
 
 def _restore_hosts(servers: Servers, rows: Rows, *, dry_run: bool, output: str) -> None:
     """Declare the hosts, and wait until the agents have restarted with them."""
-    from ovenbird.model.errors import Timeout, Unavailable
 
     def post(*, dry_run: bool) -> dict[str, Any]:
         body = {"rows": rows, "dry_run": dry_run}
@@ -281,11 +253,6 @@ def _restore_hosts(servers: Servers, rows: Rows, *, dry_run: bool, output: str) 
 
 def make_first_backup(cluster: Cluster, host: str, layout: Layout) -> None:
     """Back up a new cluster, unless this host has a backup. A failure is only a warning, because the cluster works."""
-    import asyncio
-
-    from ovenbird.central.backups.backups import Backups
-    from ovenbird.model.errors import OvenbirdError
-
     backups = Backups(cluster.name, host, layout)
     try:
         if not backups.times():
@@ -295,8 +262,6 @@ def make_first_backup(cluster: Cluster, host: str, layout: Layout) -> None:
 
 
 def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
-    from ovenbird.central.backups.backups import Backups
-    from ovenbird.model.layout import Layout
 
     layout = Layout(root)
     cluster, host = local_central(layout, node)
@@ -305,10 +270,6 @@ def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
 
 def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
     """Return the cluster and this host. Raises UserError if this is not a central host."""
-    from ovenbird.agent.cluster_config import read_cluster_config
-    from ovenbird.agent.identity import find_host, node_name
-    from ovenbird.model.errors import UserError
-
     cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
     if not host.is_central:
@@ -318,7 +279,6 @@ def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
 
 
 def _as_json(about: BackupMetadata) -> dict[str, Any]:
-    from dataclasses import asdict
 
     return asdict(about)
 

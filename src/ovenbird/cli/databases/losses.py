@@ -13,6 +13,8 @@ from ovenbird.cli.shell.output import emit, output_option, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import UserError
+lazy from ovenbird.central.databases.archives import read_archive_record
+lazy from ovenbird.model.layout import Layout
 
 
 @click.command(epilog=example_list("ovenbird db lost", "ovenbird db lost 5f3a9c1e > lost.yaml"))
@@ -50,8 +52,6 @@ def acknowledge(servers: Servers, loss: str, output: str) -> None:
 
 
 def _read(loss: str, root: Path) -> dict[str, Any]:
-    from ovenbird.central.databases.archives import read_archive_record
-    from ovenbird.model.layout import Layout
 
     directory = Layout(root).archive_records
     try:

@@ -2,18 +2,26 @@
 
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+lazy from collections.abc import Sequence
 
 import click
 
 from ovenbird.cli.shell.output import emit, output_option, say
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from ovenbird.model.cluster import Database
-    from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import DatabaseCopies
+lazy from ovenbird.agent.cluster_config import read_cluster_config
+lazy from ovenbird.agent.identity import find_host, node_name
+lazy from ovenbird.central.active_backup.promotion import force_local_promotion
+lazy from ovenbird.central.clients import KnownClients
+lazy from ovenbird.central.databases.probes import local_raft_statuses
+lazy from ovenbird.central.raft.recovery import request_recovery, settled_survey, with_consistency
+lazy from ovenbird.central.raft.skipped import skipped_changes
+lazy from ovenbird.model.cluster import Database
+lazy from ovenbird.model.errors import Down, Timeout
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.plan.raft.recovery import DatabaseCopies, databases_to_recover
+lazy from ovenbird.process.atomic_file import read_or_empty
+lazy from ovenbird.process.progress import database_workers, idle_timeout
 
 DONE_S = 60.0
 POLL_S = 0.5
@@ -38,17 +46,6 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     Recovery makes this host's copy the content of the cluster. Traffic is not interrupted, and the old database files
     are archived.
     """
-    import asyncio
-
-    from ovenbird.agent.cluster_config import read_cluster_config
-    from ovenbird.agent.identity import find_host, node_name
-    from ovenbird.central.active_backup.promotion import force_local_promotion
-    from ovenbird.central.clients import KnownClients
-    from ovenbird.central.raft.recovery import request_recovery, settled_survey, with_consistency
-    from ovenbird.model.cluster import Database
-    from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import databases_to_recover
-
     layout = Layout(root)
     cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
@@ -75,9 +72,6 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
 
 def _skipped(layout: Layout, chosen: Sequence[DatabaseCopies], host: str) -> dict[str, list[str]]:
     """Return the changes that this host's inconsistent members lack. ovn-northd and the chassis write SB again."""
-    from ovenbird.central.raft.skipped import skipped_changes
-    from ovenbird.model.cluster import Database
-
     inconsistent = (copies.database for copies in chosen if copies.member_on(host).is_inconsistent)
     return {
         database.short: skipped_changes(layout.database_file(database))
@@ -88,12 +82,6 @@ def _skipped(layout: Layout, chosen: Sequence[DatabaseCopies], host: str) -> dic
 
 async def _await_done(layout: Layout, databases: Sequence[Database], *, is_active_backup: bool) -> None:
     """Wait until the recovered databases are served or, with active-backup, Pacemaker has promoted this host."""
-    import asyncio
-
-    from ovenbird.central.databases.probes import local_raft_statuses
-    from ovenbird.model.errors import Down, Timeout
-    from ovenbird.process.atomic_file import read_or_empty
-    from ovenbird.process.progress import database_workers, idle_timeout
 
     async def is_left(database: Database) -> bool:
         if is_active_backup:

@@ -1,15 +1,18 @@
 """`ovenbird db import` and `ovenbird db export`: they work on a central host's local databases."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+lazy import logging
 
 import click
 
 from ovenbird.cli.databases.backup import NODE, ROOT, local_central
 from ovenbird.cli.shell.output import emit, output_option, say
-
-if TYPE_CHECKING:
-    from ovenbird.plan.transfer.nb_import import ImportPlan
+lazy from ovenbird.central.backups import transfer
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.plan.transfer.missing_hosts import missing_host_warnings
+lazy from ovenbird.plan.transfer.nb_import import ImportPlan, plan_import
 
 
 @click.command("import", epilog="Example: ovenbird db import tcp:192.0.2.10:6641 --dry-run")
@@ -25,14 +28,6 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
     objects declared here, and existing rows are not modified. If there are conflicts, all of them are reported and
     nothing is imported. Run this on a central host.
     """
-    import asyncio
-    import logging
-
-    from ovenbird.central.backups import transfer
-    from ovenbird.model.layout import Layout
-    from ovenbird.plan.transfer.missing_hosts import missing_host_warnings
-    from ovenbird.plan.transfer.nb_import import plan_import
-
     logging.getLogger("ovenbird").addHandler(
         logging.NullHandler()
     )  # our errors already include what the client would log
@@ -73,11 +68,6 @@ def export(directory: Path, root: Path, node: str, output: str) -> None:
     OVN can serve the files in DIRECTORY without Ovenbird. Run this on a central host. To export the declared objects as
     manifests instead, use `ovenbird get -o yaml`.
     """
-    import asyncio
-
-    from ovenbird.central.backups import transfer
-    from ovenbird.model.layout import Layout
-
     layout = Layout(root)
     local_central(layout, node)
     files = {database.short: str(file) for database, file in asyncio.run(transfer.export(layout, directory)).items()}

@@ -8,18 +8,23 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+lazy import shutil
 
 import click
 
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers, lab_central
 from ovenbird.process.atomic_file import move_into_place
-
-if TYPE_CHECKING:
-    from ovenbird.cli.diagnosis.bundle_contents import CollectedPart
-    from ovenbird.model.layout import Layout
-    from ovenbird_lab.lab.node import Node
+lazy from ovenbird import __version__
+lazy from ovenbird.agent.identity import node_name
+lazy from ovenbird.cli.diagnosis.bundle_contents import CollectedPart, collect_parts
+lazy from ovenbird.model.errors import UserError
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.model.redaction import redacted, secrets_in
+lazy from ovenbird.process.system.keys import local_secrets
+lazy from ovenbird_lab.lab.node import Node, ovenbird_command
 
 FORMAT = 1
 NODE_TIMEOUT_S = 900.0
@@ -42,10 +47,6 @@ def bundle(servers: Servers, file: Path | None, root: Path, output: str) -> None
     Run this as root. With --lab, the lab's first running central node collects it. To inspect a bundle, use
     `ovenbird --bundle FILE status`.
     """
-    from ovenbird.agent.identity import node_name
-    from ovenbird.model.errors import UserError
-    from ovenbird.model.layout import Layout
-
     if os.geteuid() != 0:
         raise UserError("reading all logs requires root", code="not_root", hint="sudo ovenbird bundle")
     layout, node = Layout(root), lab_central(servers.lab) if servers.lab else None
@@ -65,10 +66,6 @@ def bundle(servers: Servers, file: Path | None, root: Path, output: str) -> None
 
 def _fetch(node: Node, target: Path) -> dict[str, Any]:
     """Have a lab's node write the bundle, copy it out of the node's own file system, and return its manifest."""
-    import shutil
-
-    from ovenbird_lab.lab.node import ovenbird_command
-
     inside = f"/tmp/bundle-{os.getpid()}.tar.gz"
     made = node.path(inside)
     try:
@@ -83,12 +80,6 @@ def _fetch(node: Node, target: Path) -> dict[str, Any]:
 
 def _collect(layout: Layout, host: str, name: str, target: Path) -> dict[str, Any]:
     """Write this host's bundle, and return its manifest."""
-    import asyncio
-
-    from ovenbird import __version__
-    from ovenbird.cli.diagnosis.bundle_contents import collect_parts
-    from ovenbird.model.redaction import redacted
-
     parts = asyncio.run(collect_parts(layout))
     known = set(known_secrets(layout, parts))
     texts = {part.name: redacted(part.text, known) for part in parts if not part.error}
@@ -112,9 +103,6 @@ def _collect(layout: Layout, host: str, name: str, target: Path) -> dict[str, An
 
 def known_secrets(layout: Layout, parts: Iterable[CollectedPart]) -> Iterator[str]:
     """Yield the secrets known on this host, so that they can be redacted wherever they appear."""
-    from ovenbird.model.redaction import secrets_in
-    from ovenbird.process.system.keys import local_secrets
-
     for part in parts:
         if part.name.endswith(".json") and part.text:
             yield from secrets_in(json.loads(part.text))

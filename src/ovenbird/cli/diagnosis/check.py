@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+lazy import asyncio
 
 import click
 
@@ -15,6 +16,8 @@ from ovenbird.cli.shell.output import emit, escape_response, label, output_optio
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable
+lazy from ovenbird.central.diagnosis.check import inspect_ovn, parse_options
+lazy from ovenbird.plan.diagnosis.other_ovn import weaknesses
 
 CHECK_TIMEOUT_S = 12.0
 _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
@@ -85,11 +88,6 @@ def _get(servers: Servers, path: str) -> dict[str, Any]:
 
 def _other_ovn(nb: str, sb: str, keys: Mapping[str, Path | None]) -> Any:
     """Inspect the OVN at these remotes, and return the result in the form of `GET /v1/check`."""
-    import asyncio
-
-    from ovenbird.central.diagnosis.check import inspect_ovn, parse_options
-    from ovenbird.plan.diagnosis.other_ovn import weaknesses
-
     seen = asyncio.run(inspect_ovn(*parse_options(nb, sb, **keys)))
     found = [one.to_json() for one in weaknesses(seen)]
     return escape_response({"cluster": "", "observer": "", "findings": found, "unknown": list(seen.unknown)})

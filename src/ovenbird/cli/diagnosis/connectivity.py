@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from typing import IO, Any
+lazy from xml.etree import ElementTree
 
 import click
 
@@ -97,8 +98,6 @@ def connectivity(
 
 def as_junit(answer: Mapping[str, Any]) -> str:
     """Return the probes as JUnit test cases for CI systems."""
-    from xml.etree import ElementTree
-
     failed = sum(ping["state"] in FAILED for ping in answer["pings"])
     about = {
         "name": f"connectivity of {answer['cluster']}",

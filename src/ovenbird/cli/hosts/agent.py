@@ -1,10 +1,23 @@
 """`ovenbird agent`: runs this host's agent in the foreground until it is stopped."""
 
 from pathlib import Path
+lazy import asyncio
+lazy import faulthandler
+lazy import logging
+lazy import os
 
 import click
 
 from ovenbird.process.waiting import progress_display
+lazy from ovenbird.agent.cluster_config import read_cluster_config
+lazy from ovenbird.agent.hosts.removal import leave
+lazy from ovenbird.agent.identity import agent_lock, find_host, node_name
+lazy from ovenbird.agent.main import Agent, ExitReason
+lazy from ovenbird.agent.runtime import CoalescingLoop, StopSignals, run_with_watchdog, start_logging
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.process.daemons import cpu_priority
+lazy from ovenbird.process.daemons.pidfd import require_pidfd
+lazy from ovenbird.process.system.keys import restrict_old_files
 
 UMASK = 0o022
 """Only root may write to the files of the agent and its daemons, whatever umask the agent inherits."""
@@ -28,24 +41,7 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     The agent starts or adopts the daemons for the host's roles, and supervises them. They keep running when the agent
     stops. Normally systemd runs this command as ovenbird.service.
     """
-    import os
-
-    from ovenbird.process.daemons import cpu_priority
-
     cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT_STARTING)  # before the slow imports
-
-    import asyncio
-    import faulthandler
-    import logging
-
-    from ovenbird.agent.cluster_config import read_cluster_config
-    from ovenbird.agent.hosts.removal import leave
-    from ovenbird.agent.identity import agent_lock, find_host, node_name
-    from ovenbird.agent.main import Agent, ExitReason
-    from ovenbird.agent.runtime import CoalescingLoop, StopSignals, run_with_watchdog, start_logging
-    from ovenbird.model.layout import Layout
-    from ovenbird.process.daemons.pidfd import require_pidfd
-    from ovenbird.process.system.keys import restrict_old_files
 
     require_pidfd()
     faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent

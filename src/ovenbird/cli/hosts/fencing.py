@@ -9,6 +9,12 @@ from ovenbird.cli.shell.completion import complete_kind
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option
 from ovenbird.model.errors import Refused, UserError
+lazy from ovenbird.install.join import known_cluster
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.pacemaker.fencing import configure_fencing as put
+lazy from ovenbird.pacemaker.fencing import remove_fencing
+lazy from ovenbird.plan.pacemaker.fencing import IPMI, IPMI_OPTIONS, Fence
+lazy from ovenbird.plan.pacemaker.site import site_of
 
 
 def _pairs(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -65,13 +71,6 @@ def fence(
     Fencing takes effect once every central host has a fencing device. From then on, no host takes over from one that
     may still be running.
     """
-    from ovenbird.install.join import known_cluster
-    from ovenbird.model.layout import Layout
-    from ovenbird.pacemaker.fencing import configure_fencing as put
-    from ovenbird.pacemaker.fencing import remove_fencing
-    from ovenbird.plan.pacemaker.fencing import IPMI, IPMI_OPTIONS, Fence
-    from ovenbird.plan.pacemaker.site import site_of
-
     layout = Layout()
     cluster = known_cluster(layout)
     if cluster is None or not cluster.is_active_backup:

@@ -3,6 +3,8 @@
 import sys
 from collections.abc import Iterator, Mapping
 from typing import Any
+lazy import asyncio
+lazy import os
 
 import click
 
@@ -18,6 +20,10 @@ from ovenbird.cli.shell.operations import run_operation
 from ovenbird.cli.shell.options import WORD, force_option
 from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
+lazy from ovenbird.agent.hosts import reset as resetting
+lazy from ovenbird.install.system_setup import remove_setup
+lazy from ovenbird.model.errors import UserError
+lazy from ovenbird.model.layout import Layout
 
 
 @click.command(epilog="Example: ovenbird host uninstall && pipx uninstall ovenbird")
@@ -30,8 +36,6 @@ def uninstall(purge: bool, force: bool) -> None:
     stops, but the daemons keep running, traffic continues and all data is kept. From the next boot on, Debian's own
     units run OVN and Open vSwitch with that data.
     """
-    from ovenbird.install.system_setup import remove_setup
-
     remove_setup(purge=purge, force=force)
     say(f"removed Ovenbird's system setup; the Python package is still installed in {sys.prefix}")
 
@@ -49,13 +53,6 @@ def reset(dry_run: bool, force: bool, output: str) -> None:
     the database files. It changes nothing in the cluster or on the machine that was copied, and it refuses on a current
     member. Workloads stay plugged in.
     """
-    import asyncio
-    import os
-
-    from ovenbird.agent.hosts import reset as resetting
-    from ovenbird.model.errors import UserError
-    from ovenbird.model.layout import Layout
-
     if os.geteuid() != 0:
         raise UserError("this command requires root", hint="run it with sudo")
     layout = Layout()

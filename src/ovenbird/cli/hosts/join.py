@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import re
 
 import click
 from click.core import ParameterSource
@@ -16,16 +17,37 @@ from ovenbird.cli.databases.conversion import accept_risk_option
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.model.errors import Problem, UserError
-
-if TYPE_CHECKING:
-    from ovenbird.cli.hosts.preflight import Preflight
-    from ovenbird.install.system_setup import MissingSetup
-    from ovenbird.install.this_host import ThisHost
-    from ovenbird.model.cluster import Cluster, Role
-    from ovenbird.model.layout import Layout
-    from ovenbird.pki.ca import CertificateAuthority
-    from ovenbird.pki.join_client import JoinClient
-    from ovenbird.pki.tokens import Token
+lazy from ovenbird.agent.hosts.reset import refuse_stray
+lazy from ovenbird.cli.databases.backup import make_first_backup
+lazy from ovenbird.cli.hosts.adoption import adopter_for, check_without_cluster, detected_host, finish_adoption
+lazy from ovenbird.cli.hosts.preflight import Preflight, expected_cluster
+lazy from ovenbird.install.host_network import switch_notes
+lazy from ovenbird.install.join import (
+    check_same_cluster,
+    create_cluster,
+    join_cluster,
+    known_cluster,
+    new_cluster_settings,
+)
+lazy from ovenbird.install.repetition import check_repetition
+lazy from ovenbird.install.service import await_up, start
+lazy from ovenbird.install.system_setup import MissingSetup, apply_setup, missing_setup
+lazy from ovenbird.install.this_host import ThisHost
+lazy from ovenbird.model.cluster import Cluster, IpsecStage, Role
+lazy from ovenbird.model.input.explain import name_hint
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.model.names import NAME_PATTERN
+lazy from ovenbird.pacemaker.host import is_externally_managed
+lazy from ovenbird.pacemaker.shared import SharedSecrets, new_shared, read_shared, write_shared
+lazy from ovenbird.pacemaker.status import own_addresses
+lazy from ovenbird.pki.ca import CertificateAuthority
+lazy from ovenbird.pki.certificate_renewal import is_certified, renew_with_token
+lazy from ovenbird.pki.external_ca import external_ca
+lazy from ovenbird.pki.join_client import JoinClient
+lazy from ovenbird.pki.tokens import Purpose, Token, read_token
+lazy from ovenbird.plan.pacemaker.commands import crm, pcs
+lazy from ovenbird.plan.pacemaker.site import site_on
+lazy from ovenbird.process.daemons.pidfd import require_pidfd
 
 UP_S = 90.0
 """Long enough for the databases, the controller and Open vSwitch to start on a slow host."""
@@ -155,13 +177,6 @@ def init(
     With --adopt, the cluster takes over the databases of an existing OVN, and the roles and uplinks are detected; see
     `ovenbird docs adopt`.
     """
-    from ovenbird.cli.hosts.adoption import adopter_for, detected_host, finish_adoption
-    from ovenbird.install.join import create_cluster, known_cluster, new_cluster_settings
-    from ovenbird.install.system_setup import missing_setup
-    from ovenbird.model.cluster import Role
-    from ovenbird.model.layout import Layout
-    from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
-
     layout, own_ca = Layout(), _external_ca(ca_cert, ca_key)
     preflight = _preflight(ignore_firewall=ignore_firewall or prints)
     cluster, missing = known_cluster(layout), missing_setup()
@@ -237,15 +252,6 @@ def join(
 
     With both --adopt and --dry-run, TOKEN may be omitted. That checks this host before the cluster exists.
     """
-    from ovenbird.cli.hosts.adoption import adopter_for, check_without_cluster, detected_host, finish_adoption
-    from ovenbird.cli.hosts.preflight import expected_cluster
-    from ovenbird.install.join import check_same_cluster, join_cluster, known_cluster
-    from ovenbird.install.system_setup import missing_setup
-    from ovenbird.model.cluster import Role
-    from ovenbird.model.layout import Layout
-    from ovenbird.pki.certificate_renewal import is_certified
-    from ovenbird.pki.join_client import JoinClient
-
     detect = partial(detected_host, name, address, "--address", tunnel_address, uplinks, chassis)
     if token is None:
         return check_without_cluster(detect, roles, output, is_preview=adopt and dry_run)
@@ -282,7 +288,6 @@ def join(
 
 
 def _ipsec_settings(existing: Cluster | None, *, adopt: bool) -> dict[str, Any]:
-    from ovenbird.model.cluster import IpsecStage
 
     if adopt or (existing is not None and existing.ipsec is not IpsecStage.ON):
         hint = "omit it, and run `ovenbird ipsec enable` once all hosts have joined"
@@ -312,8 +317,6 @@ def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca
 
 def _check_repetition(cluster: Cluster, own: str, layout: Layout) -> None:
     """Raise Refused if the options of this command ask for anything that a member of the cluster does not have."""
-    from ovenbird.install.repetition import check_repetition
-
     context = click.get_current_context()
     source = context.get_parameter_source
     given = {name: value for name, value in context.params.items() if source(name) is not ParameterSource.DEFAULT}
@@ -322,8 +325,6 @@ def _check_repetition(cluster: Cluster, own: str, layout: Layout) -> None:
 
 def _rejoin(cluster: Cluster, client: JoinClient, layout: Layout, *, needs_certificate: bool, dry_run: bool) -> Cluster:
     """Get a new certificate for a host of the cluster if it needs one, and return the current configuration."""
-    from ovenbird.pki.certificate_renewal import renew_with_token
-
     if not needs_certificate:
         say(f"{client.token.host} is already in cluster {cluster.name}")
     elif dry_run:
@@ -335,23 +336,18 @@ def _rejoin(cluster: Cluster, client: JoinClient, layout: Layout, *, needs_certi
 
 
 def _refuse_stray(cluster: Cluster, layout: Layout, more_addresses: Sequence[str] = ()) -> None:
-    from ovenbird.agent.hosts.reset import refuse_stray
 
     asyncio.run(refuse_stray(cluster, layout, more_addresses))
 
 
 def _host_token(text: str, roles: Sequence[str]) -> Token:
     """Parse a token and check its scope now, before any packages are installed."""
-    from ovenbird.pki.tokens import Purpose, read_token
-
     token = read_token(text)
     token.scope.check(token.host, Purpose.HOST, roles)
     return token
 
 
 def _preflight(*, ignore_firewall: bool) -> Preflight:
-    from ovenbird.cli.hosts.preflight import Preflight
-    from ovenbird.process.daemons.pidfd import require_pidfd
 
     require_pidfd()
     preflight = Preflight(ignore_firewall=ignore_firewall)
@@ -360,9 +356,6 @@ def _preflight(*, ignore_firewall: bool) -> Preflight:
 
 
 def _print_resources(cluster: Cluster) -> None:
-    from ovenbird.pacemaker.status import own_addresses
-    from ovenbird.plan.pacemaker.commands import crm, pcs
-    from ovenbird.plan.pacemaker.site import site_on
 
     if not cluster.is_active_backup:
         raise UserError("only active-backup databases run under Pacemaker", hint="add --databases active-backup")
@@ -371,15 +364,12 @@ def _print_resources(cluster: Cluster) -> None:
 
 
 def _store_corosync_secrets(secrets: Mapping[str, str]) -> None:
-    from ovenbird.pacemaker.host import is_externally_managed
-    from ovenbird.pacemaker.shared import SharedSecrets, write_shared
 
     if not is_externally_managed():  # such a Corosync has its own key
         write_shared(SharedSecrets.from_json(secrets))
 
 
 def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
-    from ovenbird.pki.external_ca import external_ca
 
     given = read_ca_options(ca_cert, ca_key)
     return external_ca(**given) if given else None
@@ -405,10 +395,6 @@ def _check_token_host(name: str, host: ThisHost) -> ThisHost:
 
 
 def _valid_cluster_name(cluster_name: str) -> str:
-    import re
-
-    from ovenbird.model.input.explain import name_hint
-    from ovenbird.model.names import NAME_PATTERN
 
     if not re.fullmatch(NAME_PATTERN, cluster_name):
         raise UserError(f"{cluster_name!r} is not a valid cluster name", hint=name_hint(cluster_name))
@@ -417,8 +403,6 @@ def _valid_cluster_name(cluster_name: str) -> str:
 
 def _prepare_system(missing: MissingSetup, *, yes: bool, dry_run: bool) -> None:
     """Install the packages and units that the Debian package would have installed, after confirmation."""
-    from ovenbird.install.system_setup import apply_setup
-
     if not missing:
         return
     steps = missing.steps()
@@ -439,11 +423,6 @@ def _prepare_system(missing: MissingSetup, *, yes: bool, dry_run: bool) -> None:
 
 def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str, back_up: bool = False) -> None:
     """Start the agent, wait for it, and print the host's cluster and roles."""
-    from ovenbird.cli.databases.backup import make_first_backup
-    from ovenbird.install.host_network import switch_notes
-    from ovenbird.install.service import await_up, start
-    from ovenbird.model.layout import Layout
-
     host = cluster.host(own)
     roles: Sequence[Role] = sorted(host.roles, key=lambda role: role.value) if host is not None else ()
     result = {

@@ -1,16 +1,18 @@
 """`ovenbird host witness`."""
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from ovenbird.cli.hosts.join import ignore_firewall_option
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, output_option
-
-if TYPE_CHECKING:
-    from ovenbird.pki.join_client import JoinClient
+lazy from ovenbird.cli.hosts.preflight import Preflight
+lazy from ovenbird.pacemaker.witness import await_clients, connected_clients, sign, start_witness
+lazy from ovenbird.pki.join_client import JoinClient
+lazy from ovenbird.pki.tokens import Purpose, read_token
+lazy from ovenbird.process.system.addresses import source_address_to
 
 
 @click.command(epilog="Example: ovenbird host witness TOKEN")
@@ -32,11 +34,6 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
     Get TOKEN by running `ovenbird host add NAME --witness` on a central host. Any small third machine works if both
     central hosts can reach it on TCP port 5403, and it can serve several clusters. It is safe to run the command again.
     """
-    from ovenbird.cli.hosts.preflight import Preflight
-    from ovenbird.pki.join_client import JoinClient
-    from ovenbird.pki.tokens import Purpose, read_token
-    from ovenbird.process.system.addresses import source_address_to
-
     client = JoinClient(read_token(token))
     client.token.scope.check(client.token.host, Purpose.WITNESS)
     client.verify_cluster()
@@ -47,7 +44,6 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
 
 
 async def _register(client: JoinClient, address: str) -> dict[str, Any]:
-    from ovenbird.pacemaker.witness import await_clients, connected_clients, sign, start_witness
 
     authority = await start_witness()
     clients = await connected_clients(client.token.cluster)

@@ -7,6 +7,8 @@ from ovenbird.cli.shell.changes import as_diff, as_lines, effective, say_undo, s
 from ovenbird.cli.shell.options import apply_force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
+lazy from ovenbird.cli.shell.client_needs import say_client_needs
+lazy from ovenbird.cli.status.wait import finish, shortfall, wait_for
 
 APPLY_TIMEOUT_S = 120.0
 """Deadline for the change itself; 11,000 objects take a few seconds."""
@@ -40,8 +42,6 @@ def apply(
     text = as_lines(changes, dry_run=dry_run)
     warn(answer)
     if not dry_run and any(one["kind"] in ("Host", "Cluster") and one["action"] != "unchanged" for one in changes):
-        from ovenbird.cli.shell.client_needs import say_client_needs
-
         say_client_needs(client)
     counts = f"{summary(changes, planned=dry_run)} (revision {answer['revision']})"
     if not wait_ or dry_run:
@@ -49,7 +49,6 @@ def apply(
         say(counts)
         say_undo(answer)
         return
-    from ovenbird.cli.status.wait import finish, shortfall, wait_for
 
     say(f"{counts}; waiting for the hosts")
     say_undo(answer)

@@ -15,6 +15,7 @@ from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused
+lazy from ovenbird.model.manifests.documents import parse_documents
 
 Wanted = Sequence[tuple[str, str]]
 
@@ -76,8 +77,6 @@ def delete(
 
 def _keys(given: Sequence[dict[str, str]]) -> list[tuple[str, str]]:
     """Return the keys of the objects in the manifests."""
-    from ovenbird.model.manifests.documents import parse_documents
-
     return list(dict.fromkeys(each.key for one in given for each in parse_documents(one["text"], one["file"])))
 
 

@@ -14,6 +14,7 @@ from ovenbird.cli.shell.output import WIDE, emit, say, scalar, table, wide_outpu
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Unavailable
+lazy from ovenbird.model.input.yaml_text import yaml_documents
 
 POLL_S = 1.0
 Cell = Callable[[Mapping[str, Any], Mapping[str, Any]], Any]
@@ -268,8 +269,6 @@ def _explicit(spec: Mapping[str, Any]) -> dict[str, Any]:
 def show(answer: Any, objects: Sequence[Mapping[str, Any]], output: str) -> None:
     """Print objects. The YAML form is a manifest that can be applied again."""
     if output == "yaml":
-        from ovenbird.model.input.yaml_text import yaml_documents
-
         manifests = [{"kind": one["kind"], "name": one["name"], "spec": _explicit(one["spec"])} for one in objects]
         click.echo(yaml_documents(manifests).rstrip("\n"))
     else:

@@ -4,6 +4,8 @@ import json
 
 import click
 
+lazy from ovenbird.model.manifests.schema import json_schema
+
 
 @click.command(epilog="Example: ovenbird schema > ovenbird.schema.json")
 def schema() -> None:
@@ -12,6 +14,4 @@ def schema() -> None:
     Editors can use it for validation and completion. With the YAML language server, put `# yaml-language-server:
     $schema=ovenbird.schema.json` at the top of a manifest. No cluster is needed.
     """
-    from ovenbird.model.manifests.schema import json_schema
-
     click.echo(json.dumps(json_schema(), indent=2))

@@ -11,6 +11,10 @@ from ovenbird.cli.shell.output import escape_response, say
 from ovenbird.client.client import Client, Denied, NotListening, Server, Slow
 from ovenbird.model.errors import Unavailable
 from ovenbird.process.waiting import attempts
+lazy from ovenbird.agent.identity import is_agent_running
+lazy from ovenbird.model.cluster import Database
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.process.procfs import is_agent_starting
 
 
 class EscapingClient(Client):
@@ -42,19 +46,12 @@ def patiently[T](request: Callable[[float], T], timeout_s: float) -> T:
 
 def is_central_host() -> bool:
     """Whether this is a central host, as far as the current user's permissions show."""
-    from ovenbird.model.cluster import Database
-    from ovenbird.model.layout import Layout
-
     return os.access(Layout().database_file(Database.OVENBIRD), os.W_OK)
 
 
 @cache
 def is_expected() -> bool:
     """Whether an agent that serves the API is running or starting on this host."""
-    from ovenbird.agent.identity import is_agent_running
-    from ovenbird.model.layout import Layout
-    from ovenbird.process.procfs import is_agent_starting
-
     for _ in attempts(LAUNCH_TIMEOUT_S, POLL_S, strict=True):
         if not is_central_host():
             return False

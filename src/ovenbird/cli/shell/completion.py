@@ -10,6 +10,11 @@ from typing import Any
 
 import click
 
+lazy from ovenbird.cli.shell import contexts
+lazy from ovenbird.cli.shell.servers import Servers
+lazy from ovenbird_lab.drill.catalogue.all import DRILLS
+lazy from ovenbird_lab.lab.state import names
+
 TIMEOUT_S = 1.0
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
@@ -28,8 +33,6 @@ def quietly(find: Callable[[click.Context, str], Iterable[str]]) -> Complete:
 
 def api_get(ctx: click.Context, path: str, **query: str) -> dict[str, Any]:
     """Send a GET request to the API that the command line so far selects."""
-    from ovenbird.cli.shell.servers import Servers
-
     given = ctx.find_root().params
     servers = Servers(given=given.get("servers") or (), lab=given.get("lab") or "", context=given.get("context") or "")
     return servers.client().get(path, query=query, timeout_s=TIMEOUT_S)
@@ -61,7 +64,6 @@ complete_attached = quietly(_attached)
 
 
 def _contexts(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird.cli.shell import contexts
 
     return contexts.names()
 
@@ -70,7 +72,6 @@ complete_contexts = quietly(_contexts)
 
 
 def _labs(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.lab.state import names
 
     return names()
 
@@ -79,7 +80,6 @@ complete_labs = quietly(_labs)
 
 
 def _drills(_ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.drill.catalogue.all import DRILLS
 
     return ["all", *(drill.name for drill in DRILLS)]
 

@@ -1,6 +1,7 @@
 """The behavior that command groups share: old names, suggestions for typos, and checks of the global options."""
 
 import inspect
+lazy import difflib
 
 import click
 
@@ -33,8 +34,6 @@ class AliasGroup(click.Group):
         """Find the command. After a typo, suggest the current name of a similar one."""
         ctx.meta[_WANTS_HELP] = args[-1] in ctx.help_option_names
         if not (ctx.resilient_parsing or args[0].startswith("-") or self.get_command(ctx, args[0])):
-            import difflib
-
             suggestions = {name: name for name in self.list_commands(ctx)}
             suggestions |= {old: f"ovenbird {current}" for old, current in _old_names(ctx).items()}
             near = difflib.get_close_matches(args[0], suggestions, n=1)

@@ -5,6 +5,7 @@ This module does not import the model, so that it loads quickly.
 
 from collections.abc import Callable, Sequence
 from typing import Any
+lazy import difflib
 
 import click
 
@@ -42,7 +43,6 @@ def kind_of(text: str) -> str:
     """Return the kind for a spelling. Raises UserError with a suggestion."""
     if kind := SPELLINGS.get(text.lower()):
         return kind
-    import difflib
 
     near = difflib.get_close_matches(text.lower(), SPELLINGS, n=1)
     hint = f'did you mean "{near[0]}"?' if near else f"valid kinds: {', '.join(ALIASES)}"

@@ -12,11 +12,13 @@ import sys
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
+lazy import traceback
 
 import click
 
 from ovenbird.model.errors import Bug, OvenbirdError, storage_error
 from ovenbird.model.problems import collapse_similar
+lazy from ovenbird.model.input.yaml_text import yaml_text
 
 FORMATS = ("table", "json", "yaml")
 _META = "ovenbird.output"
@@ -65,7 +67,6 @@ def dumped(data: Any, output: str) -> str:
     if output == "json":
         text = json.dumps(data, indent=2, ensure_ascii=False)
         return _IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
-    from ovenbird.model.input.yaml_text import yaml_text
 
     return yaml_text(data)
 
@@ -197,8 +198,6 @@ def _indented(text: str) -> str:
 
 def report_bug(error: Exception) -> int:
     """Report an unexpected exception with its traceback on stderr, and return the exit status."""
-    import traceback
-
     if (known := storage_error(error)) is not None:
         report_error(known)
         return known.exit_status

@@ -8,14 +8,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from ovenbird.cli.shell.output import say
 from ovenbird.model.errors import Unavailable, UserError
-
-if TYPE_CHECKING:
-    from ovenbird.client.client import Client, Server
-    from ovenbird_lab.lab.node import Node
+lazy from ovenbird.agent.cluster_config import read_cluster_config
+lazy from ovenbird.agent.identity import has_address, node_name
+lazy from ovenbird.cli.shell import contexts
+lazy from ovenbird.cli.shell.api_client import EscapingClient, LocalClient, is_central_host, is_expected
+lazy from ovenbird.cli.shell.bundle_replay import BundleClient
+lazy from ovenbird.cli.shell.contexts import ContextClient
+lazy from ovenbird.client.client import Client, Server
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.model.manifests.cluster_file import parse_cluster
+lazy from ovenbird_lab.lab import central_sockets, labs_up
+lazy from ovenbird_lab.lab.lab import Lab
+lazy from ovenbird_lab.lab.node import Node
 
 LOCAL_SOCKET = Path("/run/ovenbird/api.sock")
 
@@ -33,14 +40,9 @@ class Servers:
     def client(self) -> Client:
         """Return a client for the selected servers. Raises UserError or Unavailable if there are none."""
         if self.bundle is not None:
-            from ovenbird.cli.shell.bundle_replay import BundleClient
-
             return BundleClient(self.bundle)
         if context := self._context():
-            from ovenbird.cli.shell.contexts import ContextClient
-
             return ContextClient(context)
-        from ovenbird.cli.shell.api_client import EscapingClient, LocalClient
 
         sockets = self.sockets()
         return LocalClient(sockets) if sockets == (LOCAL_SOCKET,) else EscapingClient(sockets)
@@ -53,11 +55,9 @@ class Servers:
         """Return the name of the context to use; "" if a socket is used."""
         if self._parts() or self.lab or (not self.context and _has_local_api()):
             return ""
-        from ovenbird.cli.shell import contexts
 
         if self.context or not (chosen := contexts.chosen()):
             return self.context
-        from ovenbird_lab.lab import labs_up
 
         if labs := labs_up():
             raise Unavailable(
@@ -82,7 +82,6 @@ class Servers:
         """Return the name of the selected lab; "" if the target is not a lab."""
         if self._parts() or self._context() or (not self.lab and _has_local_api()):
             return ""
-        from ovenbird_lab.lab import labs_up
 
         return self.lab or next(iter(labs_up()), "")
 
@@ -92,8 +91,6 @@ class Servers:
 
 def _has_local_api() -> bool:
     """Whether to use this host's API. True while its agent starts too, or a command could go to another cluster."""
-    from ovenbird.cli.shell.api_client import is_expected
-
     return LOCAL_SOCKET.exists() or (is_expected() and not stray_hint())
 
 
@@ -109,8 +106,6 @@ def socket_of(server: str) -> Path:
 
 def lab_sockets(name: str) -> tuple[Path, ...]:
     """Return the API sockets of a lab's central nodes."""
-    from ovenbird_lab.lab import central_sockets
-
     sockets = tuple(central_sockets(name))
     if not sockets:
         raise _no_central_error(name)
@@ -119,8 +114,6 @@ def lab_sockets(name: str) -> tuple[Path, ...]:
 
 def lab_central(name: str) -> Node:
     """Return the first running central node of a lab, for a command that needs a host's files and daemons."""
-    from ovenbird_lab.lab.lab import Lab
-
     nodes = Lab.open(name).running_centrals()
     if not nodes:
         raise _no_central_error(name)
@@ -140,9 +133,6 @@ def _say_once(text: str) -> None:
 
 def only_lab() -> tuple[Path, ...]:
     """Return the sockets of the only running lab."""
-    from ovenbird.cli.shell.api_client import is_central_host
-    from ovenbird_lab.lab import labs_up
-
     names = labs_up()
     if len(names) == 1:
         _say_once(f'using lab "{names[0]}" (no API on this host)')
@@ -172,10 +162,6 @@ def only_lab() -> tuple[Path, ...]:
 
 def stray_hint(root: Path = Path("/")) -> str:
     """Return what to do on a removed host or on a copy of a host; "" on any other machine."""
-    from ovenbird.agent.identity import has_address, node_name
-    from ovenbird.model.layout import Layout
-    from ovenbird.model.manifests.cluster_file import parse_cluster
-
     layout = Layout(root)
     try:
         if not layout.cached_cluster_file.exists():
@@ -194,9 +180,6 @@ def stray_hint(root: Path = Path("/")) -> str:
 
 def no_server_hint(root: Path = Path("/")) -> str:
     """Return the hint for a machine without an API, depending on whether it is part of a cluster."""
-    from ovenbird.agent.cluster_config import read_cluster_config
-    from ovenbird.model.layout import Layout
-
     layout, login = Layout(root), "log in to a cluster with `ovenbird login`"
     try:
         if not (layout.cluster_file.exists() or layout.cached_cluster_file.exists()):

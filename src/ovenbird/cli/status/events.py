@@ -13,6 +13,7 @@ from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.output import dumped, emit, output_option, say, visible, wrapped_table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
+lazy from ovenbird.client.event_stream import MAX_DELAY_MS, follow
 
 HISTORY_TIMEOUT_S = 120.0
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
@@ -100,8 +101,6 @@ def _show_revision(servers: Servers, revision: int, output: str) -> None:
 
 def _follow_events(servers: Servers, since_ms: int, last: int) -> Iterator[dict[str, Any]]:
     """Yield the latest events, oldest first, and then new events as they occur."""
-    from ovenbird.client.event_stream import MAX_DELAY_MS, follow
-
     client = servers.client()
     recent = client.get("/v1/events", query={"since_ms": str(since_ms)})["events"]
     yield from reversed(recent[:last])

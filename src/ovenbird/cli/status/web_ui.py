@@ -9,6 +9,8 @@ import click
 from ovenbird.cli.shell.output import say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
+lazy from ovenbird.client.ui_proxy import UiProxy
+lazy from ovenbird_lab.drill.report.latest import LatestRuns
 
 PORT = 8660
 
@@ -32,9 +34,6 @@ def ui(servers: Servers, port: int | None, reports: Path | None) -> None:
     To view the UI of a central host that has no browser, forward the port from your own machine: `ssh -t -L
     8660:127.0.0.1:8660 HOST sudo ovenbird ui`
     """
-    from ovenbird.client.ui_proxy import UiProxy
-    from ovenbird_lab.drill.report.latest import LatestRuns
-
     runs = LatestRuns(reports or Path("reports"))
     client = servers.client()
     client.get("/v1/page")  # report errors in the terminal, and find a server that responds

@@ -20,6 +20,9 @@ from ovenbird.cli.status.workloads import guests, rows_of, workload_of, workload
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
+lazy from ovenbird.agent.identity import node_name
+lazy from ovenbird.model.layout import Layout
+lazy from ovenbird_lab.lab.lab import Lab
 
 FLOWS_POLL_S = 0.1
 CHASSIS_TIMEOUT_S = 10.0
@@ -70,8 +73,6 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
         )
     inside = ["ip", "netns", "exec", port, *command]
     if lab := servers.target_lab():
-        from ovenbird_lab.lab.lab import Lab
-
         Lab.open(lab).node(node).exec(inside)
     if not _is_here(node, port):
         raise Refused(
@@ -85,8 +86,6 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
 
 
 def _is_here(node: str, port: str) -> bool:
-    from ovenbird.agent.identity import node_name
-    from ovenbird.model.layout import Layout
 
     return node_name(Layout(Path("/"))) == node and (NAMESPACES / port).exists()
 

@@ -18,6 +18,8 @@ from typing import Any
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird_lab.lab.process import Process
 from ovenbird_lab.lab.state import StateFile
+lazy from ovenbird_lab.lab.faults import active
+lazy from ovenbird_lab.lab.lab import Lab
 
 START_TIMEOUT_S = 30.0
 _POLL_S = 0.05
@@ -158,9 +160,6 @@ def needs_keeper(item: Mapping[str, Any]) -> bool:
 
 def find(file: StateFile, number: int) -> Any:
     """Return a recorded fault by number, or None."""
-    from ovenbird_lab.lab.faults import active  # noqa: PLC0415 - the package imports this module
-    from ovenbird_lab.lab.lab import Lab  # noqa: PLC0415
-
     return next((fault for fault in active(Lab.open(file.name, root=file.root)) if fault.number == number), None)
 
 
@@ -172,8 +171,6 @@ def log(line: str) -> None:
 
 def main(name: str, root: str) -> None:
     """Run the keeper process for a lab."""
-    import ovenbird_lab.lab.faults  # noqa: F401, PLC0415 - now, not in the middle of a fault
-
     me = Process.find(os.getpid())
     assert me is not None
     sys.stdout.write(f"{me.pid}\n")
