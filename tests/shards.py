@@ -120,7 +120,7 @@ _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_r
 _DATABASES = _files(
     "lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker databases/outdated_copy"
 )
-_ACKNOWLEDGED = _files("lab", "databases/acknowledged")
+_ACKNOWLEDGED = _files("lab", "access/secrets databases/acknowledged")
 _REPAIRS = _files(
     "lab", "cluster/status/causes cluster/hosts/internals cluster/hosts/repairs databases/repairs hosts/failing_tasks"
 )

@@ -12,6 +12,7 @@ from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
+KEY_FILES = {"private-key": "host-key", "certificate": "host", "ca-cert": "ca"}
 
 
 def standbys(machine: Machine) -> str:
@@ -20,12 +21,19 @@ def standbys(machine: Machine) -> str:
     return machine.run("ovsdb-client", "query", "unix:/run/ovenbird/db.sock", select).stdout
 
 
+def invite(machine: Machine, server: Machine) -> str:
+    """Try to create a join token with a host's own certificate, and return the answer."""
+    keys = (f"--{option}=/etc/ovenbird/tls/{file}.pem" for option, file in KEY_FILES.items())
+    insert = '["Ovenbird", {"op": "insert", "table": "Invitation", "row": {}}, {"op": "abort"}]'
+    return machine.run("ovsdb-client", *keys, "transact", f"ssl:{server.address}:6661", insert).stdout
+
+
 @pytest.mark.parametrize("first", ["standby", "active"])
 def test_upgrade_loses_no_change_and_ends_with_confirmed_ones(
     package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config, first: str
 ) -> None:
     release = pytestconfig.getoption("--release")
-    with create_cluster(release, lambda _: of_commit(LAST_RELEASE, release), disks / first, wires) as site:
+    with create_cluster(release, of_commit(LAST_RELEASE, release), disks / first, wires) as site:
         here, there = active_and_standby(site)
         for machine in site.all:
             machine.place(PACKAGE).write_bytes(package.read_bytes())
@@ -41,6 +49,8 @@ def test_upgrade_loses_no_change_and_ends_with_confirmed_ones(
                 site.install(machine)
                 await_more(count)
             eventually_sync(lambda: f'"{there.name}"' in standbys(here), within_s=60)
+            eventually_sync(lambda: "prohibit" in invite(site.all[2], here), within_s=90, every_s=1)
+            await_more(count)
             assert active_and_standby(site) == (here, there)
         with writing(there, "failover") as count:
             await_more(count)

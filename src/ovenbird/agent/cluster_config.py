@@ -82,7 +82,7 @@ def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFil
         raise UserError("'ipsec' cannot be set in a cluster file", subject=str(path), hint=hint)
     cluster = replace(found.cluster, declared=declared, uuid=read_cluster_uuid(layout))
     return replace(
-        found, cluster=replace(cluster, access=read_access(layout)) if cluster.has_host_identities else cluster
+        found, cluster=replace(cluster, access=read_access(cluster, layout)) if cluster.has_host_identities else cluster
     )
 
 

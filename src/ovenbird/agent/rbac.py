@@ -23,10 +23,10 @@ PROBE_S = 2.0
 _log = logging.getLogger(__name__)
 
 
-def read_access(layout: Layout) -> Access:
+def read_access(cluster: Cluster, layout: Layout) -> Access:
     """Return the last migration stage that this host has stored."""
     try:
-        return Access(layout.access_file.read_text("ascii").strip())
+        return Access(layout.access_file(is_active_backup=cluster.is_active_backup).read_text("ascii").strip())
     except FileNotFoundError, ValueError:
         return Access.SHARED
 
@@ -57,9 +57,10 @@ class AccessMigration:
         known = self.cluster.access
         while True:
             if known is not Access.BY_ROLE:
-                stage = later_stage(known, access_stage(self._marks))
+                stage = later_stage(known, access_stage(self.cluster, self._marks))
                 if stage is not known:
-                    write_atomically(self._layout.access_file, f"{stage.value}\n")
+                    file = self._layout.access_file(is_active_backup=self.cluster.is_active_backup)
+                    write_atomically(file, f"{stage.value}\n")
                     _log.info(ACCESS_FOLLOWED, extra={"was": known.value, "now": stage.value})
                     if self._host.is_central:
                         return
@@ -89,8 +90,17 @@ class AccessMigration:
         closed = []
         for database in (Database.SB, Database.OVENBIRD):
             remote = self.cluster.central_remote(host, database)
-            try:
-                await probe_server(remote, tls=tls_of(self.cluster), timeout_s=PROBE_S)
-            except OvsdbError, OSError:
+            error = await self._probe(remote)
+            is_refused = error is not None and isinstance(error.__cause__, ConnectionRefusedError)
+            is_standby = is_refused and self.cluster.is_active_backup
+            if error and not (is_standby and await self._probe(self.cluster.remote(host.address, database))):
                 closed.append(remote.partition(":")[2])
         return closed
+
+    async def _probe(self, remote: str) -> Exception | None:
+        """Return why a server does not respond. A standby listens on no port."""
+        try:
+            await probe_server(remote, tls=tls_of(self.cluster), timeout_s=PROBE_S)
+        except (OvsdbError, OSError) as error:
+            return error
+        return None

@@ -107,8 +107,7 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
     write_atomically(layout.bootstrap_flag, "")
     layout.leaving_flag.unlink(missing_ok=True)
     store_cluster_uuid(layout, str(uuid4()))
-    if not cluster.is_active_backup:
-        write_atomically(layout.access_file, f"{Access.BY_ROLE.value}\n")
+    write_atomically(layout.access_file(is_active_backup=cluster.is_active_backup), f"{Access.BY_ROLE.value}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
 
 
@@ -164,7 +163,7 @@ def join_cluster(
     write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"], chassis=chassis)
     write_atomically(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
-    write_atomically(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
+    write_atomically(layout.access_file(is_active_backup=cluster.is_active_backup), f"{answer['access']}\n")
     layout.leaving_flag.unlink(missing_ok=True)
     store_cluster_uuid(layout, as_uuid(answer.get("cluster_uuid", "")))
     write_secret(layout.cached_cluster_file, answer["description"])

@@ -64,7 +64,7 @@ class Role(Enum):
 
 
 class Access(Enum):
-    """The database write permissions of hosts. A cluster created by an older version passes through these in order."""
+    """The database write permissions of hosts. A cluster that did not begin with RBAC passes through these in order."""
 
     SHARED = "shared"
     """Every host may write everything."""
@@ -433,7 +433,7 @@ class Cluster:
     @property
     def has_host_identities(self) -> bool:
         """Whether every host has a certificate with its own name, which RBAC requires."""
-        return self.declared and bool(self.tls) and not self.is_active_backup and not self.unencrypted
+        return self.declared and bool(self.tls) and not self.unencrypted
 
     def remotes(self, database: Database) -> tuple[str, ...]:
         """Return the OVSDB remotes of all members of a database, e.g. `ssl:10.0.0.1:6641`.

@@ -62,10 +62,9 @@ class Layout:
         """The host's cached copy of its cluster's UUID."""
         return self.state_dir / "cluster.uuid"
 
-    @property
-    def access_file(self) -> Path:
-        """The host's cached copy of the database access mode (`model.cluster.Access`)."""
-        return self.state_dir / "access"
+    def access_file(self, *, is_active_backup: bool) -> Path:
+        """Return the host's cached copy of the RBAC stage (`model.cluster.Access`). Each database mode has its own."""
+        return self.state_dir / ("access-active-backup" if is_active_backup else "access")
 
     @property
     def managed_flag(self) -> Path:
@@ -85,6 +84,11 @@ class Layout:
     def clients_file(self) -> Path:
         """A central host's cached copy of the clients of NB and SB."""
         return self.state_dir / "clients.json"
+
+    @property
+    def bgp_passwords(self) -> Path:
+        """The directory with the password of each BGP neighbor, in a file that is named by its address."""
+        return self.root / "etc/ovenbird/bgp-passwords"
 
     @property
     def keys(self) -> Path:

@@ -7,7 +7,7 @@ import pytest
 from tests.core.admission.admission_support import applied
 from tests.core.status.health_support import FORMER, listed
 
-from ovenbird.model.cluster import Access, Cluster, Host, Role
+from ovenbird.model.cluster import Access, Bgp, Cluster, Host, Neighbor, Role
 from ovenbird.model.reports.facts import AccessReport, CertificateReport
 from ovenbird.plan.diagnosis.topology import ChassisView, GatewayPort, Severity, SwitchView, Topology, findings
 
@@ -76,6 +76,7 @@ def test_ca_key_on_two_hosts_or_unknown_is_no_finding():
     assert rules(replace(SAFE, certificates={"c1": certified("c1")["c1"]})) == []
 
 
+WITH_PASSWORD = Bgp(asn=1, physnets=(), neighbors=(Neighbor(address="10.1.0.1", asn=2, password="x"),))
 CASES = {
     "database.single": replace(SAFE, cluster=cluster(centrals=1)),
     "database.even": replace(SAFE, cluster=cluster(centrals=2)),
@@ -115,6 +116,14 @@ CASES = {
     ),
     "authority.single": replace(SAFE, certificates=certified("c1")),
     "encryption.unfinished": replace(SAFE, cluster=replace(SAFE.cluster, unencrypted=("c1",))),
+    "access.bgp_password": replace(
+        SAFE,
+        cluster=replace(
+            SAFE.cluster,
+            declared=True,
+            hosts=(replace(SAFE.cluster.hosts[0], bgp=WITH_PASSWORD), *SAFE.cluster.hosts[1:]),
+        ),
+    ),
     "access.shared": replace(SAFE, access={"c1": AccessReport(access=Access.SHARED), "c2": None}),
     "access.other_address": replace(
         SAFE,
@@ -123,7 +132,14 @@ CASES = {
     ),
     "access.open_port": replace(SAFE, access={"c1": AccessReport(access=Access.BY_ROLE, trouble="no nft")}),
 }
-WARNINGS = {"access.shared", "authority.single", "database.single", "gateway.unprobed", "gateway.not_one_l2"}
+WARNINGS = {
+    "access.bgp_password",
+    "access.shared",
+    "authority.single",
+    "database.single",
+    "gateway.unprobed",
+    "gateway.not_one_l2",
+}
 
 
 @pytest.mark.parametrize("rule", CASES)

@@ -71,7 +71,7 @@ def test_the_table_has_every_port_of_the_databases():
     [
         (list(Role), False, ["6641:6645,6660:6661,6663:6664 proto tcp", "6081 proto udp", "6665:6666 proto tcp"]),
         ([Role.CENTRAL], False, ["6641:6645,6660:6661,6663:6664 proto tcp"]),
-        (list(Role), True, ["6641:6642,6660:6661 proto tcp", "5405,6081 proto udp", "6665:6666 proto tcp"]),
+        (list(Role), True, ["6641:6642,6645,6660:6661,6664 proto tcp", "5405,6081 proto udp", "6665:6666 proto tcp"]),
         ([Role.GATEWAY], True, ["6081 proto udp", "6660,6665:6666 proto tcp"]),
     ],
 )

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import ovenbird
-from ovenbird.model.cluster import Access
+from ovenbird.model.cluster import Access, Cluster
 from ovenbird.model.records.marks import ACCESS_MARK
 from ovenbird.model.reports.facts import AccessReport
 from ovenbird.plan.objects.rbac import PERMISSIONS, rbac_rows, spoofed_nodes
@@ -48,8 +48,10 @@ def test_blocking_hosts_are_named() -> None:
 
 
 def test_stage_never_goes_backward() -> None:
-    assert access_stage({ACCESS_MARK: "by-role"}) is later_stage(Access.BY_ROLE, access_stage({})) is Access.BY_ROLE
-    assert access_stage({ACCESS_MARK: "of a newer version"}) is Access.SHARED
+    raft, marks = Cluster(name="c", hosts=()), {ACCESS_MARK: "by-role"}
+    assert access_stage(raft, marks) is later_stage(Access.BY_ROLE, access_stage(raft, {})) is Access.BY_ROLE
+    assert access_stage(raft, {ACCESS_MARK: "of a newer version"}) is Access.SHARED
+    assert access_stage(replace(raft, databases="active-backup"), marks) is Access.SHARED
 
 
 @pytest.mark.parametrize(

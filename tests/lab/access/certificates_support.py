@@ -1,5 +1,6 @@
 """What `test_certificates.py` shares with other tests."""
 
+import json
 import os
 import re
 import signal
@@ -11,6 +12,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.node import Node
 
 KEYS = "/etc/ovenbird/tls"
 DECLARED = """
@@ -50,3 +52,16 @@ def pinging(lab: Lab, other: str = "n1") -> Iterator[None]:
     assert sorted(answered) == list(range(1, len(answered) + 1)), (
         "no packet is lost, except possibly the last one in flight"
     )
+
+
+def written(node: Node, address: str, port: int, database: str, *operations: dict) -> str:
+    """Write to a database with a host's certificate. Return the error, or "" on success."""
+    keys = [f"--private-key={KEYS}/host-key.pem", f"--certificate={KEYS}/host.pem", f"--ca-cert={KEYS}/ca.pem"]
+    words = ["ovsdb-client", "--timeout=5", *keys, "transact", f"ssl:{address}:{port}"]
+    done = node.run([*words, json.dumps([database, *operations])])
+    answers = json.loads(done.stdout) if done.ok else [{"error": "not reached", "details": done.stderr}]
+    return next((f"{one['error']}: {one['details']}" for one in answers if one and "error" in one), "")
+
+
+def change(table: str, column: str, name: str, row: dict) -> dict:
+    return {"op": "update", "table": table, "where": [[column, "==", name]], "row": row}

@@ -14,7 +14,7 @@ from threading import Event
 
 import pytest
 from tests.api_contract import Contract
-from tests.lab.access.certificates_support import KEYS, apply, pinging
+from tests.lab.access.certificates_support import KEYS, apply, change, pinging, written
 from tests.lab.hosts.join_support import (
     FAKETIME,
     OVENBIRD,
@@ -130,19 +130,6 @@ def busy(lab: Lab, prefix: str) -> Iterator[None]:
     assert there >= set(written)
 
 
-def written(node: Node, port: int, database: str, *operations: dict) -> str:
-    """Write to a database on c1 with a host's certificate. Return the error, or "" on success."""
-    keys = [f"--private-key={KEYS}/host-key.pem", f"--certificate={KEYS}/host.pem", f"--ca-cert={KEYS}/ca.pem"]
-    words = ["ovsdb-client", "--timeout=5", *keys, "transact", f"ssl:{ADDRESS['c1']}:{port}"]
-    done = node.run([*words, json.dumps([database, *operations])])
-    answers = json.loads(done.stdout) if done.ok else [{"error": "not reached", "details": done.stderr}]
-    return next((f"{one['error']}: {one['details']}" for one in answers if one and "error" in one), "")
-
-
-def change(table: str, column: str, name: str, row: dict) -> dict:
-    return {"op": "update", "table": table, "where": [[column, "==", name]], "row": row}
-
-
 def reported(node: Node) -> set[str]:
     """Return the hosts that have a report in the Ovenbird database."""
     return {row["name"] for row in ovenbird_rows(node, "Node", "name")}
@@ -155,24 +142,33 @@ def test_a_host_writes_only_its_own_rows(pair: Lab) -> None:
         (6642, "OVN_Southbound", "Chassis_Private", "nb_cfg"),
         (6661, "Ovenbird", "Node", "heartbeat_s"),
     ):
-        assert written(compute, port, database, change(table, "name", "n1", {column: 1})) == ""
-        refused = written(compute, port, database, change(table, "name", "c1", {column: 1}))
+        assert written(compute, ADDRESS["c1"], port, database, change(table, "name", "n1", {column: 1})) == ""
+        refused = written(compute, ADDRESS["c1"], port, database, change(table, "name", "c1", {column: 1}))
         assert 'RBAC rules for client "n1"' in refused
         declares = {"op": "insert", "table": {6642: "DNS", 6661: "Object"}[port], "row": {}}
-        assert "prohibit row insertion" in written(compute, port, database, declares)
-        assert "prohibit" in written(compute, port, "Listening", {"op": "delete", "table": "Server", "where": []})
+        assert "prohibit row insertion" in written(compute, ADDRESS["c1"], port, database, declares)
+        assert "prohibit" in written(
+            compute, ADDRESS["c1"], port, "Listening", {"op": "delete", "table": "Server", "where": []}
+        )
     for operation in ({"op": "insert", "row": {}}, {"op": "delete", "where": []}):
-        assert "prohibit" in written(compute, 6661, "Ovenbird", {**operation, "table": "History"})
+        assert "prohibit" in written(compute, ADDRESS["c1"], 6661, "Ovenbird", {**operation, "table": "History"})
     for table in ("Record", "Request"):
-        assert "prohibit" in written(compute, 6661, "Ovenbird", {"op": "insert", "table": table, "row": {}})
-    assert written(compute, 6661, "Ovenbird", change("Node", "name", "n1", {"name": "n2"})) == "", "it is its own row"
+        assert "prohibit" in written(
+            compute, ADDRESS["c1"], 6661, "Ovenbird", {"op": "insert", "table": table, "row": {}}
+        )
+    assert written(compute, ADDRESS["c1"], 6661, "Ovenbird", change("Node", "name", "n1", {"name": "n2"})) == "", (
+        "it is its own row"
+    )
     eventually_sync(lambda: reported(first) == {"c1", "n1"}, within_s=15)
     everything = {"op": "comment", "comment": "nothing"}
     ports = {6641: "OVN_Northbound", 6645: "OVN_Southbound", 6664: "Ovenbird"}
-    assert {written(first, port, database, everything) for port, database in ports.items()} == {""}
+    assert {written(first, ADDRESS["c1"], port, database, everything) for port, database in ports.items()} == {""}
 
     def closed() -> bool:
-        return all("not reached" in written(compute, port, database, everything) for port, database in ports.items())
+        return all(
+            "not reached" in written(compute, ADDRESS["c1"], port, database, everything)
+            for port, database in ports.items()
+        )
 
     assert closed()
     first.run(["nft", "flush", "ruleset"]).checked(subject="nft")
@@ -231,10 +227,12 @@ def test_cluster_of_an_older_version_enables_rbac_automatically(pair: Lab) -> No
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)
     others = change("Node", "name", "c1", {"boot_id": "x"})
     # The server may be reconfiguring its listeners, which closes connections.
-    eventually_sync(lambda: written(compute, 6661, "Ovenbird", others) == "", within_s=5)
+    eventually_sync(lambda: written(compute, ADDRESS["c1"], 6661, "Ovenbird", others) == "", within_s=5)
     with pinging(pair):
         chassis = {name: one for name, one in daemons(pair).items() if "ovs-vswitchd" in name or "ovn-con" in name}
-        eventually_sync(lambda: "prohibit" in written(compute, 6661, "Ovenbird", others), within_s=40, every_s=0.5)
+        eventually_sync(
+            lambda: "prohibit" in written(compute, ADDRESS["c1"], 6661, "Ovenbird", others), within_s=40, every_s=0.5
+        )
     assert chassis.items() <= daemons(pair).items()
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)
 

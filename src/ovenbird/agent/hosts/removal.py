@@ -63,7 +63,7 @@ async def leave(cluster: Cluster, host: Host, layout: Layout, *, deletes_rows: b
     if not cluster.is_active_backup and has_address(host, layout):
         await _serve_while_counted(cluster, host, layout)
     await abandon_databases(cluster, host, layout)
-    if host.is_central and cluster.has_host_identities:
+    if host.is_central and cluster.declared:
         await open_ports()
     if layout.cluster_file.exists():  # it was ignored so far, and must not configure the next agent
         rename(layout.cluster_file, layout.cluster_file.with_suffix(".yaml.ignored"))

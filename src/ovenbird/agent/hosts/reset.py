@@ -136,7 +136,8 @@ def _identity_files(layout: Layout, plan: Reset) -> list[Path]:
 
     The records of attached workloads stay, so that the next cluster can adopt them.
     """
-    files = [layout.keys, layout.node_file, layout.bootstrap_flag, layout.monitor_token, layout.access_file]
+    files = [layout.keys, layout.node_file, layout.bootstrap_flag, layout.monitor_token]
+    files += [layout.access_file(is_active_backup=mode) for mode in (False, True)]
     files += [layout.cluster_uuid_file, layout.leaving_flag]
     if plan.stops_forwarding:
         files += [layout.southbound_cluster, layout.routed_networks, layout.next_hops]

@@ -7,15 +7,16 @@ faster than a failover, unless its file has lost records.
 import asyncio
 import logging
 import os
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 
 from ovenbird.central.active_backup import replica_file
 from ovenbird.central.active_backup.copies import LocalCopies
-from ovenbird.central.clients import connections_remote, set_connection
+from ovenbird.central.active_backup.listeners import listeners_of, store_rows
 from ovenbird.central.databases.frames import is_clustered
 from ovenbird.central.databases.server import DATABASE_CREATED, DATABASE_FILE_DAMAGED, rewrite_missing_file, server_spec
-from ovenbird.model.cluster import Cluster, Database, Host, bracketed
+from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import MEMBER, MemberReport
@@ -83,12 +84,7 @@ class Server:
         self.file = layout.database_file(database)
         self.followed = 0
         self._has_source = False
-        addresses = (host.address,) if cluster.load_balancer else (host.address, cluster.address)
-        listen = f"{'pssl' if cluster.tls else 'ptcp'}:{database.client_port}"
-        self._own_remotes = tuple(f"{listen}:{bracketed(address)}" for address in addresses)
-        self.client_probe_ms = 0
-        """The inactivity probe of the listener for clients; 0 if there is none."""
-        self._listens_for_clients = False
+        self.listeners = listeners_of(cluster, host, database, ())
         self.ready = asyncio.Event()
         # Do not replicate through the virtual IP: it leaves a host before the databases do, which could lose the last
         # changes.
@@ -102,20 +98,24 @@ class Server:
         """The file as it was last seen while this server was active."""
         self._kept = DaemonSupervisor(self.spec, before_start=self._prepare_file, on_up=self._apply_runtime_settings)
 
-    @property
-    def remotes(self) -> tuple[str, ...]:
-        """The remotes that it listens on while it is active."""
-        return (*self._own_remotes, *([connections_remote(self.database)] if self.client_probe_ms else []))
+    async def keep_listeners(self) -> bool:
+        """Have the active server listen as it should, and return whether it does. Raises `OvsdbError` or `OSError`."""
+        if not self._may_listen():
+            return True
+        wanted, there = self.listeners, (await daemon.appctl(self.spec, "ovsdb-server/list-remotes")).split()
+        if "state: active" not in await daemon.appctl(self.spec, "ovsdb-server/sync-status"):
+            return False
+        for remote in there:
+            if remote not in wanted.remotes and not remote.startswith("punix:"):
+                await daemon.appctl(self.spec, "ovsdb-server/remove-remote", remote)
+        await self._add_remotes(there)
+        uses_rows = wanted.from_rows in (*there, *wanted.remotes)
+        return not uses_rows or await store_rows(self._copies.clients[self.database], wanted)
 
-    async def keep_client_listener(self) -> None:
-        """Open or close the port for clients on the active server. Raises `OvsdbError` or `OSError`."""
-        if not ((self.client_probe_ms or self._listens_for_clients) and self._layout.databases_active.exists()):
-            return
-        if await set_connection(self._layout, self.database, self.client_probe_ms):
-            remote, self._listens_for_clients = connections_remote(self.database), bool(self.client_probe_ms)
-            is_there = remote in (await daemon.appctl(self.spec, "ovsdb-server/list-remotes")).split()
-            if is_there != self._listens_for_clients and self._layout.databases_active.exists():
-                await daemon.appctl(self.spec, f"ovsdb-server/{'remove' if is_there else 'add'}-remote", remote)
+    async def _add_remotes(self, there: Collection[str]) -> None:
+        for remote in self.listeners.remotes:
+            if remote not in there and self._may_listen():
+                await daemon.appctl(self.spec, "ovsdb-server/add-remote", remote)
 
     @property
     def is_damaged(self) -> bool:
@@ -268,12 +268,10 @@ class Server:
         with suppress(OvsdbError, OSError):
             await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
             await self._check_position()
-            if self._layout.databases_active.exists() and not (self.is_damaged or self._is_handing_over()):
+            if self._may_listen():
                 await daemon.appctl(self.spec, "ovsdb-server/disconnect-active-ovsdb-server")
-                there = (await daemon.appctl(self.spec, "ovsdb-server/list-remotes")).split()
-                for remote in self.remotes:
-                    if remote not in there:
-                        await daemon.appctl(self.spec, "ovsdb-server/add-remote", remote)
+                await self._add_remotes((await daemon.appctl(self.spec, "ovsdb-server/list-remotes")).split())
 
-    def _is_handing_over(self) -> bool:
-        return self._layout.databases_handover.exists()
+    def _may_listen(self) -> bool:
+        layout = self._layout
+        return layout.databases_active.exists() and not (self.is_damaged or layout.databases_handover.exists())

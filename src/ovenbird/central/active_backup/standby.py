@@ -85,7 +85,7 @@ class Standby:
             self.behind_s = {}
 
     def _client(self, database: Database) -> Client:
-        remotes = self._cluster.remotes(database)
+        remotes = self._cluster.central_remotes(database)
         return Client(database.value, remotes, tls=tls_of(self._cluster), backoff=FAST_BACKOFF)
 
     async def _wait_until_active(self, *, is_active: bool) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ovenbird.central.active_backup.attributes import PeerAttributes
 from ovenbird.central.active_backup.copies import LocalCopies
+from ovenbird.central.active_backup.listeners import listeners_of
 from ovenbird.central.active_backup.promotion import Promotion
 from ovenbird.central.active_backup.server import NOT_IN_SYNC, Server, is_replica
 from ovenbird.central.active_backup.standby import Standby
@@ -22,13 +23,14 @@ from ovenbird.install.system_setup import OCF_AGENT
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.records.clients import DatabaseClient, probe_ms
+from ovenbird.model.records.clients import DatabaseClient
 from ovenbird.model.reports.facts import MEMBER, PENDING, HostFacts, MemberReport
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.pacemaker.record import Term
 from ovenbird.process import procfs
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.atomic_file import move_into_place, write_atomically
+from ovenbird.process.command import run
 from ovenbird.process.daemons import cpu_priority, daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
@@ -71,7 +73,7 @@ class ActiveBackupTier:
         self, cluster: Cluster, host: Host, layout: Layout, peers: PeerAttributes | None = None, agent: Path = OCF_AGENT
     ) -> None:
         self._layout = layout
-        self._name = host.name
+        self._cluster, self._host = cluster, host
         self._copies = LocalCopies(host.name, layout)
         self.members = {database: Server(cluster, host, database, layout, self._copies) for database in Database}
         self.disks = Disks([layout.database_file(database) for database in Database])
@@ -94,8 +96,8 @@ class ActiveBackupTier:
 
     @property
     def open_to_all(self) -> str:
-        """Always "": in this mode, all hosts have the same access."""
-        return ""
+        """The error that gives other hosts too much write access here, or "" if there is none."""
+        return self.port_filter.trouble
 
     def completed(self, facts: HostFacts) -> HostFacts:
         """Add the lag and the state of Corosync to a host report."""
@@ -154,7 +156,7 @@ class ActiveBackupTier:
                 "replication-lag": self.lag.run,
                 "databases-guard": self.guard.run,
                 "databases-guard-upgrade": self._restart_outdated_guard,
-                "listeners": self._serve_clients,
+                "listeners": self._keep_listeners,
             }
         )
 
@@ -178,28 +180,32 @@ class ActiveBackupTier:
 
     def _write_remotes(self) -> None:
         for database, server in self.members.items():
-            server.client_probe_ms = probe_ms(database, self.port_filter.clients)
-        lines = [f"{server.spec.control} {' '.join(server.remotes)}\n" for server in self.members.values()]
+            server.listeners = listeners_of(self._cluster, self._host, database, self.port_filter.clients)
+        lines = [f"{server.spec.control} {' '.join(server.listeners.remotes)}\n" for server in self.members.values()]
         write_atomically(self._layout.databases_listen, "".join(lines))
 
-    async def _serve_clients(self) -> None:
+    async def _keep_listeners(self) -> None:
+        if self._layout.databases_active.exists():  # a lease of version 0.2.0 does not cover the central hosts' ports
+            with suppress(OvenbirdError):
+                await run("env", f"OCF_RESKEY_root={str(self._layout.root).rstrip('/')}", str(self._ocf_agent), "cover")
         while True:
-            clients = self.port_filter.clients
+            clients, is_done = self.port_filter.clients, False
             if self.port_filter.clients_changed.is_set():
                 self.port_filter.clients_changed.clear()
                 self._write_remotes()
             with suppress(OvsdbError, OSError):  # the next check retries
-                for server in self.members.values():
-                    await server.keep_client_listener()
+                is_done = all([await server.keep_listeners() for server in self.members.values()])
                 self.served_clients = clients
-            await wait_event(self.port_filter.clients_changed, CLIENTS_POLL_S)
+            # A new cluster has no rows yet, and its hosts cannot connect without them.
+            is_urgent = not (is_done and all(server.ready.is_set() for server in self.members.values()))
+            await wait_event(self.port_filter.clients_changed, POLL_S if is_urgent else CLIENTS_POLL_S)
 
     def _use_bootstrap_permission(self) -> None:
         """Consume the bootstrap permission, which allows this host to be the first active host."""
         permission, record = self._layout.bootstrap_flag, self._layout.term_file
         if permission.exists():
             if not record.exists():
-                write_atomically(record, f"{Term().next(self._name)}\n")
+                write_atomically(record, f"{Term().next(self._host.name)}\n")
             move_into_place(permission, permission.with_name("bootstrap.done"))
             _log.info(PERMISSION_USED, extra={"file": str(permission)})
 

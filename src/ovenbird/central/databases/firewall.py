@@ -76,6 +76,7 @@ class PortFilter:
         self._is_declared = cluster.declared
         # An external load balancer hides the addresses of the daemons that connect through it.
         self._guarded = Database.OVENBIRD.ports if cluster.load_balancer else CLOSED | OPEN_TO_ALL
+        self._closed = CLOSED - {Database.NB.client_port} if cluster.load_balancer else CLOSED
         self._hosts_changed = asyncio.Event()
         self.follow_hosts(cluster)
         self._members = members
@@ -117,7 +118,8 @@ class PortFilter:
         if not self._is_declared:  # other systems use the ports of a static cluster directly
             return
         try:
-            if await self._table.ensure(_chains(centrals if self._closes else None, hosts, self._guarded, clients)):
+            levels = [(centrals, self._closed)] if self._closes else []
+            if await self._table.ensure(_chains([*levels, (hosts, self._guarded)], clients)):
                 _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "hosts": len(hosts)})
             if clients != self.clients:
                 self.clients_changed.set()
@@ -138,21 +140,16 @@ async def _read_members(member: RaftMember) -> None:
         await member.status()
 
 
-def _chains(
-    centrals: Collection[str] | None, hosts: Collection[str], guarded: Iterable[int], clients: Iterable[DatabaseClient]
-) -> str:
-    """Return the nft(8) chain. `centrals` is None if all hosts may use all ports. Only hosts reach those in `guarded`.
+def _chains(levels: Iterable[tuple[Collection[str], Iterable[int]]], clients: Iterable[DatabaseClient]) -> str:
+    """Return the nft(8) chain. Each level admits more addresses, and closes some ports to all others.
 
     Closed ports reject with "admin-prohibited", because clients take "connection refused" to mean that no server runs.
     """
-    every, closed = (f"tcp dport {{ {', '.join(map(str, sorted(ports)))} }}" for ports in (guarded, CLOSED))
     rules = [*_client_rules(tuple(clients)), 'iifname "lo" accept']
-    if centrals is not None:
-        rules += [f"{source} accept" for source in _sources(centrals)]
-        rules.append(f"{closed} tcp flags & (syn | ack) == syn {_PROHIBITED}")
-        rules.append(f"{closed} {_RESET}")
-    rules += [f"{source} accept" for source in _sources(hosts)]
-    rules += [f"{every} tcp flags & (syn | ack) == syn {_PROHIBITED}", f"{every} {_RESET}"]
+    for addresses, ports in levels:
+        closed = f"tcp dport {{ {', '.join(map(str, sorted(ports)))} }}"
+        rules += [f"{source} accept" for source in _sources(addresses)]
+        rules += [f"{closed} tcp flags & (syn | ack) == syn {_PROHIBITED}", f"{closed} {_RESET}"]
     rules.insert(0, "type filter hook input priority filter; policy accept;")
     return "".join(("    chain input {\n", *(f"        {rule}\n" for rule in rules), "    }\n"))
 

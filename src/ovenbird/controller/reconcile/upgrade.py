@@ -16,12 +16,11 @@ from ovenbird.controller.store.marks import propose_moves, put_mark
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.records.marks import ACCESS_MARK
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.operations.rbac import access_stage, later_stage, may_convert_schema, next_access_stage
+from ovenbird.plan.operations.rbac import access_mark, access_stage, later_stage, may_convert_schema, next_access_stage
 from ovenbird.plan.operations.upgrade import conversion_due_s, schema_upgrade_blockers
 from ovenbird.process.daemons.schemas import packaged_schema, packaged_version
 
@@ -92,16 +91,19 @@ class Upgrade:
         if is_wrong:
             await self._store.client.transact(txn, timeout_s=WRITE_S)
             return
-        await self._advance_access(facts)
+        if not is_old:  # active-backup servers need its table Connection
+            await self._advance_access(facts)
 
     async def _advance_access(self, facts: dict[str, HostFacts]) -> None:
-        state = self._store.state
-        current = access_stage(state.marks)
+        state, cluster = self._store.state, self._store.cluster
+        current = access_stage(cluster, state.marks)
         wanted = next_access_stage(
-            later_stage(current, self._store.cluster.access), {name: one.access for name, one in facts.items()}
+            later_stage(current, cluster.access), {name: one.access for name, one in facts.items()}
         )
         if wanted is not current:
-            await self._store.write(lambda: put_mark(state, ACCESS_MARK, wanted.value, f"access: {wanted.value}"))
+            await self._store.write(
+                lambda: put_mark(state, access_mark(cluster), wanted.value, f"access: {wanted.value}")
+            )
             self._events.emit(ACCESS_CHANGED, was=current.value, now=wanted.value)
 
     def behind(self) -> list[Database]:

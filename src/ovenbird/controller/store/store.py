@@ -33,7 +33,7 @@ from ovenbird.model.cluster import Access, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host, Key
-from ovenbird.model.records.marks import ACCESS_MARK, UUID_MARK
+from ovenbird.model.records.marks import UUID_MARK
 from ovenbird.model.records.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
@@ -44,6 +44,7 @@ from ovenbird.plan.databases.terms import STANDBYS, TERMS, Copy, Safety, read_co
 from ovenbird.plan.northbound.foreign_addresses import ForeignAddresses
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
+from ovenbird.plan.operations.rbac import access_mark
 from ovenbird.plan.status.silence import Reception
 from ovenbird.process.system.keys import tls_of
 
@@ -477,7 +478,9 @@ class Store:
             txn = Transaction(f"create cluster {self.cluster.name}")
             txn.insert("Cluster", {"name": self.cluster.name}, uuid=CLUSTER_UUID)
             if self.cluster.access is Access.BY_ROLE:
-                txn.mutate("Cluster", "marks", "insert", {ACCESS_MARK: Access.BY_ROLE.value}, uuid=CLUSTER_UUID)
+                txn.mutate(
+                    "Cluster", "marks", "insert", {access_mark(self.cluster): Access.BY_ROLE.value}, uuid=CLUSTER_UUID
+                )
                 self.grant(txn)
             # On a conflict, a lost connection or a timeout, retry if the row still does not exist.
             with contextlib.suppress(OvsdbError):

@@ -12,9 +12,11 @@ import shutil
 import time
 from collections.abc import Collection
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from ovenbird.host.bgp import links as routed_links
+from ovenbird.host.bgp.passwords import Passwords
 from ovenbird.host.wire.ip_probe import HostPings
 from ovenbird.model.cluster import Bgp, Cluster, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
@@ -102,6 +104,7 @@ UNCONFIGURED = "bgp.not_configured"
 ENDED = "bgp.ended"
 NOT_ENDED = "bgp.not_ended"
 POLL_S = 0.2
+PASSWORDS_POLL_S = 2.0
 QUERY_TIMEOUT_S = 1.0
 CONFIGURE_S = 5.0
 STARTUP_GRACE_S = 8.0
@@ -116,8 +119,15 @@ class Bird:
     """BIRD on one host. `finding` is the state of the upstream connection according to its sessions."""
 
     def __init__(self, cluster: Cluster, host: Host, bgp: Bgp, layout: Layout) -> None:
-        log = str(layout.bird_log)
-        self._config = configuration(bgp, host.address, cluster.bfd, log, use_syslog=unit.are_enabled())
+        self._render = partial(
+            configuration,
+            router_id=host.address,
+            tunnels=cluster.bfd,
+            log=str(layout.bird_log),
+            use_syslog=unit.are_enabled(),
+        )
+        self._passwords = Passwords(bgp, layout)
+        self._config = self._render(self._passwords.applied())
         self._file = layout.bird_run / "bird.conf"
         self._control = layout.bird_run / "bird.ctl"
         self.spec = _spec(layout)
@@ -146,7 +156,18 @@ class Bird:
 
     async def run(self) -> None:
         """Keep BIRD running and monitor its sessions, until cancelled."""
-        await first_of(self._kept.run(), supervise_task("bird-sessions", self._watch))
+        await first_of(
+            self._kept.run(),
+            supervise_task("bird-sessions", self._watch),
+            supervise_task("bird-passwords", self._follow_passwords),
+        )
+
+    async def _follow_passwords(self) -> None:
+        while True:
+            await asyncio.sleep(PASSWORDS_POLL_S)
+            before, self._config = self._config, self._render(self._passwords.applied())
+            if self._config != before and self._kept.up.is_set():
+                await self._configure()
 
     async def _write(self) -> None:
         group = grp.getgrnam(USER).gr_gid if _has_user() else -1

@@ -74,7 +74,8 @@ def _checked_asn(number: int) -> int:
     return number
 
 
-def _checked_password(text: str) -> str:
+def checked_password(text: str) -> str:
+    """Return a BGP password that BIRD can take. Raises `ValueError`."""
     if not _PASSWORD.fullmatch(text):
         raise ValueError("a BGP password must have at most 80 printable ASCII characters and no double quote")
     return text
@@ -130,8 +131,8 @@ class NeighborFields(Fields):
     """IPv4 address of the neighbor, in a subnet that this host is directly connected to."""
     asn: Asn
     """AS number of the neighbor."""
-    password: Annotated[str, AfterValidator(_checked_password)] = ""
-    """TCP MD5 password of the BGP session. The neighbor must be configured with the same password."""
+    password: Annotated[str, AfterValidator(checked_password)] = ""
+    """TCP MD5 password of the session. Put a new one in /etc/ovenbird/bgp-passwords/ADDRESS on the gateway instead."""
 
 
 class BgpFields(Fields):

@@ -20,6 +20,7 @@ CENTRAL_AGENTS = ":central"
 """`Record.reader` of the rows that the agents of all central hosts monitor."""
 
 ACCESS_MARK = ":access"
+ACTIVE_BACKUP_ACCESS_MARK = ":access-active-backup"
 CA_ROTATION_MARK = ":authority"
 UUID_MARK = ":uuid"
 ENCRYPTION_MARK = ":encryption"
@@ -82,7 +83,8 @@ class MarkKind:
 
 
 KINDS = (
-    MarkKind(ACCESS_MARK, Readers.ALL, "The RBAC stage"),
+    MarkKind(ACCESS_MARK, Readers.ALL, "The RBAC stage with Raft"),
+    MarkKind(ACTIVE_BACKUP_ACCESS_MARK, Readers.ALL, "The RBAC stage with active-backup"),
     MarkKind(CA_ROTATION_MARK, Readers.ALL, "The trusted CAs, during and after a CA rotation"),
     MarkKind(ENCRYPTION_MARK, Readers.ALL, "Where hosts get their keys while TLS is being enabled"),
     MarkKind(HEARTBEAT_LOCKS_MARK, Readers.ALL, "Present while compute hosts may hold locks in place of heartbeats"),

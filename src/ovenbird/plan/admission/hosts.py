@@ -33,7 +33,7 @@ def check_hosts(
     """Check the Host and Cluster objects of a request and return warnings. Raises UserError with all problems.
 
     `joining` names the hosts that may be new. `interfaces` has the hosts that report theirs; if it is None, uplinks
-    are not checked.
+    and passwords are not checked.
     """
     ours = {each.key: each for each in documents if each.kind in HOST_KINDS}
     if not ours:
@@ -44,6 +44,7 @@ def check_hosts(
         if interfaces is not None and key.kind == "Host" and key.name not in joining:
             links = interfaces.get(key.name, HostLinks(usable=None))
             _check_uplinks(key, base.spec(Host, key.name), view.spec(Host, key.name), links, found)
+            _check_passwords(key, base.spec(Host, key.name), view.spec(Host, key.name), found)
     if not found.problems:
         _check_cluster(view, found, cluster)
     if found.problems:
@@ -133,6 +134,18 @@ def _check_change(
             )
         case (Settings() as old, Settings() as new):
             _check_settings(key, old, new, found, len(_centrals(base)))
+
+
+def _check_passwords(key: Key, before: Host | None, after: Host | None, found: Findings) -> None:
+    """Reject a new BGP password. Stored ones never block other changes."""
+    stored = {each.password for each in before.bgp.neighbors} if before and before.bgp else set()
+    for number, neighbor in enumerate(after.bgp.neighbors if after and after.bgp else ()):
+        if neighbor.password and neighbor.password not in stored:
+            found.problem(
+                "every host and every backup would get this password",
+                FieldRef(key, ("bgp", "neighbors", number, "password")),
+                hint=f"remove it, and write it to /etc/ovenbird/bgp-passwords/{neighbor.address} on {key.name}",
+            )
 
 
 def _check_uplinks(key: Key, before: Host | None, after: Host | None, links: HostLinks, found: Findings) -> None:

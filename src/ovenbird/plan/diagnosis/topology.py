@@ -369,6 +369,11 @@ def access_rules(topology: Topology) -> Iterator[Weakness]:
         message = f"the databases on {plain} still use plain TCP: anyone who can reach them has full write access"
         remedy = Remedy.run("", "ovenbird cert encrypt", "to resume the migration")
         yield unsafe("encryption.unfinished", topology.cluster.name, message, remedy)
+    for host in topology.cluster.hosts if topology.cluster.declared else ():
+        if host.bgp and any(neighbor.password for neighbor in host.bgp.neighbors):
+            message = f"every host and every backup has the BGP passwords of {host.name}"
+            hint = f"write each to /etc/ovenbird/bgp-passwords/ADDRESS on {host.name}, then remove it from the Host"
+            yield warning("access.bgp_password", host.name, message, hint)
     why = ", ".join(access_blockers(topology.cluster.access, topology.access))
     if why and topology.cluster.access is not Access.BY_ROLE:
         message = f"every host still has write access to all databases, because {why}"

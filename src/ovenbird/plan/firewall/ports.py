@@ -50,7 +50,7 @@ SERVICES = (
     Service("API", "tcp", (JOIN_PORT,), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_SB.client_port, _OWN.client_port), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_NB.client_port,), Group.CENTRAL, Group.CENTRAL),
-    Service("databases", "tcp", (_SB.central_port, _OWN.central_port), Group.RAFT, Group.RAFT),
+    Service("databases", "tcp", (_SB.central_port, _OWN.central_port), Group.CENTRAL, Group.CENTRAL),
     Service("Raft", "tcp", tuple(database.raft_port for database in Database), Group.RAFT, Group.RAFT),
     _COROSYNC,
     Service("corosync-qnetd", "tcp", (WITNESS_PORT,), Group.WITNESS, Group.ACTIVE_BACKUP),

@@ -1,23 +1,28 @@
 """The stages of the migration to per-host database permissions (RBAC). Pure.
 
-A cluster created by `ovenbird init` starts at the last stage. An older cluster migrates automatically: the central
+A cluster created by `ovenbird init` starts at the last stage. Any other migrates automatically: the central
 hosts switch to dedicated ports once all of them can reach those ports, and the other hosts' ports are restricted once
 no central host uses them. Hosts that are not central are unaffected, whatever their version.
 """
 
 from collections.abc import Iterator, Mapping
 
-from ovenbird.model.cluster import Access
-from ovenbird.model.records.marks import ACCESS_MARK
+from ovenbird.model.cluster import Access, Cluster
+from ovenbird.model.records.marks import ACCESS_MARK, ACTIVE_BACKUP_ACCESS_MARK
 from ovenbird.model.reports.facts import AccessReport
 from ovenbird.model.versions import as_numbers
 
 STAGES = (Access.SHARED, Access.APART, Access.BY_ROLE)
 
 
-def access_stage(marks: Mapping[str, str]) -> Access:
+def access_mark(cluster: Cluster) -> str:
+    """Return the mark with the stage. Version 0.2.0 kept that of Raft with active-backup, where it had no RBAC."""
+    return ACTIVE_BACKUP_ACCESS_MARK if cluster.is_active_backup else ACCESS_MARK
+
+
+def access_stage(cluster: Cluster, marks: Mapping[str, str]) -> Access:
     """Return the stage that is recorded in `Cluster.marks`."""
-    return next((each for each in STAGES if each.value == marks.get(ACCESS_MARK)), Access.SHARED)
+    return next((each for each in STAGES if each.value == marks.get(access_mark(cluster))), Access.SHARED)
 
 
 def later_stage(one: Access, other: Access) -> Access:

@@ -60,7 +60,7 @@ def local_secrets(layout: Layout) -> Iterator[str]:
                     yield from secrets_in(document)
             except yaml.YAMLError:
                 pass
-    for path in (layout.monitor_token, *layout.keys.glob("*key*")):
+    for path in (layout.monitor_token, *layout.keys.glob("*key*"), *layout.bgp_passwords.glob("*")):
         if path.is_file():
             lines = path.read_text(errors="replace").splitlines()
             yield from (line.strip() for line in lines if line.strip() and not line.startswith("-----"))
