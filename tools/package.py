@@ -59,7 +59,7 @@ class Build:
     def write(self, path: Path | str, text: str, *, executable: bool = False) -> None:
         """Write a file into the package's tree, compressed if its name ends in .gz."""
         place, data = self.place(path), text.encode()
-        place.write_bytes(gzip.compress(data, mtime=0) if place.suffix == ".gz" else data)
+        place.write_bytes(gzip.compress(data, 9, mtime=0) if place.suffix == ".gz" else data)
         place.chmod(0o755 if executable else 0o644)
 
 
