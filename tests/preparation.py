@@ -24,10 +24,10 @@ from tests.hosts.images import (
 from tests.hosts.network_managers import MANAGERS
 from tests.hosts.pacemaker_commands_support import TOOLS as PACEMAKER_TOOLS
 from tests.hosts.package_contents_support import TOOLS
-from tests.hosts.package_upgrade_support import BEFORE_RELEASE, EARLIER, LAST_RELEASE
 from tests.hosts.pair import packages_of
 from tests.hosts.upgrade_support import NEXT
 from tests.interfaces.monitoring.dashboard_support import grafana_types
+from tests.releases import LAST_RELEASE
 
 
 def _host(release: str, *further: str) -> object:
@@ -63,11 +63,11 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "package": lambda release: (build(), root_of(release)),
     "release": lambda _: (
         build(),
-        root_with_file("trixie", of_commit(BEFORE_RELEASE, "trixie")),
+        root_with_file("trixie", of_commit(LAST_RELEASE, "trixie")),
         root_with_downloads("trixie", *containers_support.LXC),
     ),
     "package_contents": lambda release: (build(), root_with(release, *TOOLS)),
-    "package_upgrade": lambda release: (build(), root_with_file(release, of_commit(EARLIER, release))),
+    "package_upgrade": lambda release: (build(), root_with_file(release, of_commit(LAST_RELEASE, release))),
     "tutorial": lambda _: (build(), root_of("trixie")),
     "upgrade": lambda release: (build(), root_to_upgrade(release, NEXT[release])),
 }

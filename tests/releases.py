@@ -6,3 +6,7 @@ from ovenbird.plan.capabilities import is_older
 OVN = version_in(output_of("ovn-controller", "--version"))
 OPENVSWITCH = version_in(output_of("ovsdb-server", "--version"))
 HAS_PRE_VOTE = not is_older(OPENVSWITCH, "3.3")
+
+
+LAST_RELEASE = "55d78b9f"
+"""The commit of Ovenbird 0.2.0, which upgrades start from."""

@@ -6,7 +6,7 @@ from datetime import datetime
 
 import click
 
-from ovenbird.cli.commands import INTERNAL, OLD_SPELLINGS, SECTIONS
+from ovenbird.cli.commands import INTERNAL, SECTIONS
 from ovenbird.cli.main import cli
 
 _END = """.SH FILES
@@ -45,9 +45,6 @@ def man_page(version: str, time: datetime) -> str:
     ]
     for heading, section in {**SECTIONS, "Internal commands": INTERNAL}.items():
         lines += [f".SH {heading.upper()}", *_commands(root, section)]
-    lines += [".SH OLD COMMAND NAMES", "These old spellings still work. Each is followed by its current name."]
-    for old, new in sorted(OLD_SPELLINGS.items()):
-        lines += [".TP", rf"\fBovenbird {_escaped(old)}\fR", f"ovenbird {_escaped(new)}"]
     return "\n".join([*lines, _END])
 
 

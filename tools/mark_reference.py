@@ -9,7 +9,6 @@ PAGE = Path(__file__).parents[1] / "docs/reference/files.md"
 HEADER = "| Key | Content | Stored in | Monitored by the agents of |\n|---|---|---|---|\n"
 _PLACES = {
     Readers.ALL: "`Cluster.marks` | all hosts",
-    Readers.OLDER: "`Cluster.marks` | all hosts",
     Readers.ADDRESSED: "`Request` | the hosts that are asked",
     Readers.CONTROLLERS: "`Record` | no host",
     Readers.CENTRALS: "`Record` | central hosts",

@@ -12,7 +12,7 @@ from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
 ADDRESS = f"{UNDERLAY}.100"
-RISK = ("--accept-risk", "two-actives")
+RISK = ("--accept-risk", "split-brain")
 
 
 @contextmanager

@@ -8,23 +8,18 @@ from tests.hosts.debs import of_commit
 from tests.hosts.images import root_with_file
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
+from tests.releases import LAST_RELEASE
 
-EARLIER = "f4c3802c"
-"""Its daemons run in transient units, and all its builds have the version 0.1.0."""
-BEFORE_RELEASE = "d29fab43"
-"""The last build before 0.2.0 whose interfaces and formats are promised."""
-LAST_RELEASE = "55d78b9f"
-"""Version 0.2.0."""
 FLOWS = {"vm1": "192.168.2.13", "vm2": OUTSIDE, "vm3": "192.168.1.11"}
 
 
 @contextmanager
-def earlier_cluster(commit: str, release: str, newer: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
-    """Run a healthy cluster of an earlier commit's package, with the newer package on its disks."""
-    trio = Trio(release, newer, disks, wires, root=root_with_file(release, of_commit(commit, release)))
+def earlier_cluster(release: str, newer: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+    """Run a healthy cluster of the last release's package, with the newer package on its disks."""
+    trio = Trio(release, newer, disks, wires, root=root_with_file(release, of_commit(LAST_RELEASE, release)))
     try:
         trio.boot()
-        trio.create_cluster(makes_backup=False)
+        trio.create_cluster()
         trio.declare()
         trio.await_healthy()
         yield trio

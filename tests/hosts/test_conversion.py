@@ -66,7 +66,7 @@ def copies_of_sb(site: Trio) -> list[int]:
 
 def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
     first, before = site.all[0], content(site)
-    to_backups = ("ovenbird", "databases", "active-backup", "--address", ADDRESS)
+    to_backups = ("ovenbird", "db", "convert", "active-backup", "--address", ADDRESS)
     with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
         with without_corosync_key(site):
             first.run("timeout", "-s", "INT", "20", *to_backups, timeout_s=60)  # interrupts it at an arbitrary step
@@ -83,7 +83,7 @@ def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
 
     copies = copies_of_sb(site)
     with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
-        first.do("ovenbird", "databases", "raft", timeout_s=CHANGE_S)
+        first.do("ovenbird", "db", "convert", "raft", timeout_s=CHANGE_S)
     assert all(now > earlier for now, earlier in zip(copies_of_sb(site), copies, strict=True))
     site.await_healthy()
     eventually_sync(lambda: counted(site) == {(3, 3)}, within_s=60)

@@ -74,11 +74,11 @@ def test_host_that_loses_its_databases_twice_rejoins_automatically(site: Trio) -
 def test_one_host_of_three_recovers_the_quorum(site: Trio) -> None:
     before, (first, *others) = site.declared(), site.all
     replace(others)
-    refused = first.run("ovenbird", "recover")
+    refused = first.run("ovenbird", "db", "recover")
     assert not refused.ok
     assert "--without h2 --without h3" in refused.stderr
     began_s = time.monotonic()
-    first.do("ovenbird", "recover", "--without", "h2", "--without", "h3", timeout_s=90)
+    first.do("ovenbird", "db", "recover", "--without", "h2", "--without", "h3", timeout_s=90)
     eventually_sync(lambda: counts(site) == {(1, 1)}, within_s=60, every_s=0.5)
     print(f"writes resumed {time.monotonic() - began_s:.0f} s after `ovenbird db recover`")  # noqa: T201
     boot(*others)

@@ -74,7 +74,7 @@ def move(here: Machine, there: Machine) -> float:
     """Switch the databases over, and return the time in which neither host accepted writes."""
     with monitor_writes([here, there], ADDRESS) as seen:
         eventually_sync(lambda: seen.taken, within_s=20)
-        there.do("ovenbird", "move-leader", here.name)
+        there.do("ovenbird", "db", "move-leader", here.name)
         eventually_sync(lambda: len(seen.write_periods()) > 1, within_s=20)
     assert [name for name, _, _ in seen.write_periods()] == [here.name, there.name]
     assert not seen.vip_without_databases

@@ -106,7 +106,7 @@ def test_writes_resume_through_the_load_balancer_after_a_switchover(site: Trio) 
     here, there = active_and_standby(site)
     with monitor_writes([Balanced(site.all[2])], ADDRESS) as balanced:
         eventually_sync(lambda: balanced.taken, within_s=20)
-        there.do("ovenbird", "move-leader", here.name, timeout_s=60)
+        there.do("ovenbird", "db", "move-leader", here.name, timeout_s=60)
         count = len(balanced.taken)
         eventually_sync(lambda: len(balanced.taken) > count + 50, within_s=60)
     print(f"switchover: no writes through the load balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201

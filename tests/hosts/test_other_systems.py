@@ -76,7 +76,7 @@ def test_missing_programs_are_reported_then_init_and_uninstall_work(host: Machin
         eventually_sync(lambda: is_healthy(host), within_s=120, every_s=1)
         assert not host.run("systemctl", "is-active", "openvswitch", "ovsdb-server", "ovs-vswitchd").ok
 
-    removed = host.run(OVENBIRD, "uninstall", "--purge", timeout_s=300)
+    removed = host.run(OVENBIRD, "host", "uninstall", "--purge", timeout_s=300)
     assert removed.ok, removed.stderr
     assert "not found" not in removed.stderr
     assert not host.run("systemctl", "cat", "ovenbird").ok

@@ -110,31 +110,6 @@ def test_killed_or_stopped_daemon_is_restarted(trio: Trio) -> None:
     trio.await_healthy()
 
 
-def test_daemons_started_by_an_older_agent_are_adopted(trio: Trio) -> None:
-    """Older versions ran all daemons in the agent's unit."""
-    trio.await_healthy()
-    machine, drop_in = trio.all[0], "/run/systemd/system/ovenbird.service.d/old.conf"
-    as_before = (
-        f"mkdir -p {drop_in.rpartition('/')[0]}; printf '[Service]\nEnvironment=OVENBIRD_DAEMON_UNITS=' > {drop_in}"
-    )
-    machine.do("sh", "-c", f"{as_before}; systemctl daemon-reload; systemctl restart ovenbird")
-    machine.do("systemctl", "stop", "ovenbird-ovn-northd", "ovenbird-ovn-controller")
-
-    def are_in_agents_unit() -> bool:
-        its = [name for pid, name in trio.daemons(machine).items() if unit_of(machine, pid) == "ovenbird.service"]
-        return {"ovn-northd", "ovn-controller"} <= set(its)
-
-    eventually_sync(are_in_agents_unit, within_s=30)
-    trio.await_healthy()
-    before = trio.daemons(machine)
-    machine.do("sh", "-c", f"rm {drop_in}; systemctl daemon-reload; systemctl restart ovenbird")
-    trio.await_healthy()
-    assert trio.daemons(machine) == before
-    reboot([machine])
-    trio.await_healthy()
-    assert "ovenbird.service" not in {unit_of(machine, pid) for pid in trio.daemons(machine)}
-
-
 def test_hung_agent_is_restarted_without_packet_loss(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]

@@ -1,4 +1,4 @@
-"""Upgrades a cluster from an earlier Ovenbird to this checkout's package, host by host, under traffic."""
+"""Upgrades a cluster from the last release to this checkout's package, host by host, under traffic."""
 
 import json
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.hosts.debs import version_of
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.package_upgrade_support import EARLIER, earlier_cluster, undisturbed
+from tests.hosts.package_upgrade_support import earlier_cluster, undisturbed
 from tests.hosts.trio import Trio
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
@@ -21,7 +21,7 @@ SWITCH_UNITS = ("ovenbird-ovsdb-server.service", "ovenbird-ovs-vswitchd.service"
 def trio(package: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """A healthy cluster of the earlier package, with the newer one on its disks."""
     release = pytestconfig.getoption("--release")
-    with earlier_cluster(EARLIER, release, package, disks, wires) as made:
+    with earlier_cluster(release, package, disks, wires) as made:
         yield made
 
 
@@ -47,7 +47,7 @@ def test_hosts_are_upgraded_one_by_one_without_a_restart_or_a_lost_packet(
     trio: Trio, package: Path, pytestconfig: pytest.Config
 ) -> None:
     newer = version_of(package)
-    expected = dict.fromkeys(trio.machines, ("0.1.0", True))
+    expected = dict.fromkeys(trio.machines, ("0.2.0", True))
     for machine in reversed(trio.all):
         expected[machine.name] = (newer, False)
         with undisturbed(trio):
@@ -78,7 +78,6 @@ def pids_in(trio: Trio, machine: Machine, unit: str) -> set[str]:
 
 @pytest.mark.parametrize(("host", "action"), [("h1", "restart"), ("h2", "kill --signal=KILL"), ("h3", "stop")])
 def test_daemons_of_the_earlier_package_are_restarted_before_any_reboot(upgraded: Trio, host: str, action: str) -> None:
-    """Each action runs on a different host, because a daemon leaves the earlier package's unit only once."""
     machine = upgraded.machines[host]
     for unit in (*SWITCH_UNITS, "ovenbird-ovnsb_db.service"):
         before = pids_in(upgraded, machine, unit)

@@ -14,7 +14,7 @@ from tests.hosts.containers_support import LXC
 from tests.hosts.images import root_with_downloads
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.manual import CENTRAL, INSTALL, tutorial_site
-from tests.hosts.package_upgrade_support import BEFORE_RELEASE, earlier_cluster, undisturbed
+from tests.hosts.package_upgrade_support import earlier_cluster, undisturbed
 from tests.hosts.wires import OUTSIDE
 from tests.waiting import eventually_sync
 from tools.release import cut
@@ -120,7 +120,7 @@ def test_tutorial_serves_a_web_page_after_each_reboot_and_the_purge_leaves_nothi
 
     site.follow(INSTALL, "Remove the web server")
     site.follow(INSTALL, "Rollback")
-    site["h1"].do("ovenbird", "move-leader", "h1")  # so that a leader is purged, whose agent is gone by then
+    site["h1"].do("ovenbird", "db", "move-leader", "h1")  # so that a leader is purged, whose agent is gone by then
     for name in reversed(CENTRAL):
         output = site[name].do("apt-get", "purge", "--yes", "ovenbird", timeout_s=300)
         assert ("no longer exists" if name == CENTRAL[0] else f"{name} was removed from the cluster") in output, output
@@ -129,8 +129,8 @@ def test_tutorial_serves_a_web_page_after_each_reboot_and_the_purge_leaves_nothi
         assert not re.findall(r".*(?:ovn-|ovn[ns]b|ovenbird).*", site[name].do("ps", "-eo", "args"))
 
 
-def test_apt_upgrades_an_earlier_build_without_a_restart_or_a_lost_packet(signed, disks, wires):
-    with earlier_cluster(BEFORE_RELEASE, DEBIAN, package_in(signed), disks, wires) as trio:
+def test_apt_upgrades_the_last_release_without_a_restart_or_a_lost_packet(signed, disks, wires):
+    with earlier_cluster(DEBIAN, package_in(signed), disks, wires) as trio:
         declared = trio.declared()
         for machine in reversed(trio.all):
             with undisturbed(trio):

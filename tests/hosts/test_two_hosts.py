@@ -89,7 +89,7 @@ echo $n $longest > /run/written
     other.do("sh", "-c", f"rm -f /run/enough /run/written; ({writing}) > /dev/null 2>&1 &")
     eventually_sync(lambda: "w2" in other.do("ovenbird", "get", "ports"), within_s=60)
     with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
-        output = other.do("ovenbird", "move-leader", before.name, timeout_s=60)
+        output = other.do("ovenbird", "db", "move-leader", before.name, timeout_s=60)
         assert active(site) is other
         eventually_sync(lambda: other.run(*change("moved")).ok, within_s=30)
     other.do("touch", "/run/enough")
@@ -244,7 +244,7 @@ def kill_unit(machine: Machine, unit: str) -> None:
 
 
 FAILOVERS: dict[str, Callable[[Machine, Machine, Machine], object]] = {
-    "switchover": lambda here, there, _: there.do("ovenbird", "move-leader", here.name),
+    "switchover": lambda here, there, _: there.do("ovenbird", "db", "move-leader", here.name),
     "active host loses power": lambda here, there, _: during(powered_off(here), until_active, there),
     "active host is partitioned": lambda here, there, _: during(partitioned(here), until_active, there),
     "active host is frozen until the failover": lambda here, there, _: during(frozen(here), until_active, there),

@@ -6,9 +6,9 @@ import pytest
 from tests.hosts.active_backup import active, active_and_standby, await_more, create_cluster, writing
 from tests.hosts.debs import of_commit
 from tests.hosts.machine import Machine
-from tests.hosts.package_upgrade_support import LAST_RELEASE
 from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import Wires
+from tests.releases import LAST_RELEASE
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]

@@ -82,7 +82,7 @@ def test_wheel_host_is_set_up_despite_a_power_cut_and_is_uninstalled(hosts: list
     assert not refused.ok
     assert "`ovenbird host uninstall`" in refused.stdout + refused.stderr
     assert is_healthy(host)
-    host.do(OVENBIRD, "uninstall")
+    host.do(OVENBIRD, "host", "uninstall")
     assert host.do(*DAEMONS) == daemons
     assert not host.run("systemctl", "cat", "ovenbird").ok
     reboot([host])
@@ -102,7 +102,7 @@ def test_wheel_host_joins_and_leaves(hosts: list[Machine]) -> None:
     eventually_sync(lambda: rules(first) == ["database.two_members"], within_s=120, every_s=1)
     assert '"h2"' in first.do(OVENBIRD, "get", "hosts", "-o", "json")
 
-    left = second.run(OVENBIRD, "uninstall", "--purge", timeout_s=300)
+    left = second.run(OVENBIRD, "host", "uninstall", "--purge", timeout_s=300)
     assert left.ok
     assert "h2 was removed from the cluster" in left.stderr
     eventually_sync(lambda: is_healthy(first), within_s=120, every_s=1)  # h2 may have been a database's leader

@@ -152,7 +152,6 @@ class ConfigWatcher:
         """Return when the central hosts report that the databases have moved, or that this host was removed.
 
         A host that was down during such a change cannot learn of it from a database: it is rejected or finds none.
-        Central hosts of older versions report a removal only in this way.
         """
         times = 0
         while times < REMOVAL_CONFIRMATIONS:
@@ -210,7 +209,7 @@ class ConfigWatcher:
                     return
 
     def _shared_mark(self, replica: Replica) -> str:
-        if self._cluster.ipsec is not IpsecStage.OFF or not replica.has("Cluster", "marks"):
+        if self._cluster.ipsec is not IpsecStage.OFF or not replica.has("Cluster"):  # only compute hosts monitor it
             return ""
         return all_marks(replica.table("Cluster").values(), ()).get(SHARED_HOSTS_MARK, "")
 
@@ -242,12 +241,8 @@ class ConfigWatcher:
     async def _is_removal_recorded(self) -> bool:
         """Whether the database has removed this host. An old copy of it, from before the join, merely lacks it."""
         own, txn = self._cluster.host(self._host), Transaction()
-        txn.select("Cluster")
-        has_records = "Record" in (await self._client.session_after(None)).schema.tables
-        if has_records:
-            txn.select("Record", where=[("key", "==", REMOVED_MARK)])
-        result = await self._client.transact(txn, timeout_s=POLL_S)
-        marks = all_marks(result.rows(0), result.rows(1) if has_records else ())
+        txn.select("Record", where=[("key", "==", REMOVED_MARK)])
+        marks = all_marks((), (await self._client.transact(txn, timeout_s=POLL_S)).rows(0))
         removed_s = removal_time_s(marks, own.address) if own is not None else None
         if removed_s is None or not self._cluster.tls:
             return removed_s is not None

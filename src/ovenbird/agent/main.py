@@ -21,6 +21,7 @@ from ovenbird.agent.clients import agent_client
 from ovenbird.agent.hosts.removal import ask_other_centrals
 from ovenbird.agent.hosts.shutdown import Shutdown
 from ovenbird.agent.identity import check_address, require_tls
+from ovenbird.agent.migration import migrate
 from ovenbird.agent.status.hung_peers import HungPeers
 from ovenbird.agent.tasks.ipsec import IpsecTask
 from ovenbird.central.active_backup.management import watch_management
@@ -35,7 +36,6 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.firewall.packet_filter import keep_packet_filter
 from ovenbird.host.chassis.ovn_controller.pause import apply_pauses
 from ovenbird.host.chassis.southbound.source import Southbound
-from ovenbird.host.chassis.vlans.bridges import move_vlans
 from ovenbird.host.tunnels.userspace_routes import keep_tunnel_neighbors
 from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
@@ -121,6 +121,7 @@ class Agent:
                 raise
             return await self._wait_for_address(error, ended)
         require_tls(self._cluster, self._layout)
+        await migrate(self._cluster, self._host, self._layout)
         if await self._was_removed():
             return ExitReason.INSTALLATION_REMOVED
         logging.getLogger("ovenbird").addHandler(_early_records)
@@ -268,7 +269,6 @@ class Agent:
         self._add("ovn-controller", chassis.run_controller)
         self._add("packet-filter", lambda: keep_packet_filter(self._host, self._layout, chassis))
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
-        self._add("vlan-bridges", lambda: move_vlans(self._host, self._layout, chassis))
         self._add("forwarding", chassis.forwarding.run)
         self._add(
             "controller-pause",

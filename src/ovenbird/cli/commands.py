@@ -91,30 +91,6 @@ SECTIONS: dict[str, dict[str, Entry]] = {
 INTERNAL = {"agent": Entry("ovenbird.cli.hosts.agent:agent", "Run this host's agent in the foreground.")}
 """Commands that systemd runs. They are documented in the reference, but not listed in the help."""
 
-OLD_NAMES = {
-    "databases": "db convert",
-    "exec": "db exec",
-    "export": "db export",
-    "fence": "host fencing",
-    "host restart": "db restart",
-    "import": "db import",
-    "move-leader": "db move-leader",
-    "page": "ui",
-    "recover": "db recover",
-    "uninstall": "host uninstall",
-    "witness": "host witness",
-}
-"""Old name -> current name. An old name runs the same command, but is hidden from help and completion."""
-
-OLD_SPELLINGS = {
-    **OLD_NAMES,
-    "lab destroy": "lab down",
-    "lab ls": "lab list",
-    "upgrade host --call-off": "upgrade host --abort",
-    "init --accept-risk two-actives": "init --accept-risk split-brain",
-    "databases --accept-risk two-actives": "db convert --accept-risk split-brain",
-}
-"""All old spellings, for the reference. Those that are not in `OLD_NAMES` are handled by their own commands."""
 
 LOCAL_ONLY = frozenset(
     {

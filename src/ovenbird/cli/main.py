@@ -18,7 +18,7 @@ from click.core import ParameterSource
 from ovenbird import __version__
 from ovenbird.cli.commands import INTERNAL, SECTIONS, Entry
 from ovenbird.cli.shell.completion import complete_contexts, complete_labs
-from ovenbird.cli.shell.groups import AliasGroup, check_global_options, use_full_summaries
+from ovenbird.cli.shell.groups import SuggestingGroup, check_global_options, use_full_summaries
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import report_bug, report_error, say
 from ovenbird.cli.shell.servers import Servers
@@ -56,7 +56,7 @@ Getting started:
 """
 
 
-class LazyGroup(AliasGroup):
+class LazyGroup(SuggestingGroup):
     """The top-level group, which imports a command only when it is needed."""
 
     TABLE: ClassVar[dict[str, Entry]] = {
@@ -68,11 +68,11 @@ class LazyGroup(AliasGroup):
         """Return the names that the help lists, in its order."""
         return [name for section in SECTIONS.values() for name in section]
 
-    def current_command(self, ctx: click.Context, name: str) -> click.Command | None:
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return a command."""
-        if name not in self.TABLE:
+        if cmd_name not in self.TABLE:
             return None
-        module, attribute = self.TABLE[name].target.split(":")
+        module, attribute = self.TABLE[cmd_name].target.split(":")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
         use_full_summaries(command)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import click
 
-from ovenbird.cli.commands import INTERNAL, OLD_SPELLINGS, SECTIONS
+from ovenbird.cli.commands import INTERNAL, SECTIONS
 from ovenbird.cli.main import cli
 
 WIDTH = 120
@@ -42,9 +42,6 @@ The Debian package installs completion for bash, zsh and fish. For other install
 `eval "$(ovenbird completion bash)"` to `~/.bashrc`.
 
 ## Global options and exit codes"""
-OLD_HEAD = """## Old command names
-
-These old spellings still work and mean the same as the current ones. The help and shell completion do not show them."""
 
 
 def page() -> str:
@@ -55,8 +52,6 @@ def page() -> str:
         blocks.append(f"## {heading}")
         for name in section:
             blocks += _command(root, name, level=3)
-    old_names = [(f"`ovenbird {old}`", f"`ovenbird {new}`") for old, new in sorted(OLD_SPELLINGS.items())]
-    blocks += [OLD_HEAD, _table(("Old name", "Current name"), old_names)]
     return "\n\n".join(blocks) + "\n"
 
 

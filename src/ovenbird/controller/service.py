@@ -190,7 +190,7 @@ class ControllerService:
 
     async def _beat(self) -> None:
         leadership = self.leadership
-        await send_heartbeats(self.store.client, self.pulses, leadership.timers.pulse, lambda: leadership.epoch)
+        await send_heartbeats(self.store.client, leadership.timers.pulse, lambda: leadership.epoch)
 
     async def __aenter__(self) -> Self:
         async with contextlib.AsyncExitStack() as parts:

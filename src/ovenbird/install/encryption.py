@@ -16,7 +16,6 @@ from ovenbird.pki.key_files import write_secret
 from ovenbird.pki.tokens import Token
 from ovenbird.plan.operations.encryption import TlsMigration, is_same_config
 from ovenbird.process.atomic_file import rename, write_atomically
-from ovenbird.process.system.keys import restrict_old_files
 
 
 def uses_cluster_file(layout: Layout) -> bool:
@@ -64,4 +63,4 @@ def _switch_over(cluster: Cluster, host: Host, layout: Layout) -> None:
     write_atomically(layout.node_file, f"{host.name}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
     rename(layout.cluster_file, layout.former_cluster_file)
-    restrict_old_files(layout)
+    layout.former_cluster_file.chmod(0o600)  # it may have BGP passwords

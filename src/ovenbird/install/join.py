@@ -14,7 +14,7 @@ from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.install.host_network import is_userspace
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import ESP_OVERHEAD_BYTES, KEY_FILES, Access, Cluster, Role
-from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError, older_hosts_error, preflight_error
+from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.records.identity import as_uuid
@@ -106,6 +106,7 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
     write_atomically(layout.node_file, f"{own.name}\n")
     write_atomically(layout.bootstrap_flag, "")
     layout.leaving_flag.unlink(missing_ok=True)
+    write_atomically(layout.migrated_flag, "")
     store_cluster_uuid(layout, str(uuid4()))
     write_atomically(layout.access_file(is_active_backup=cluster.is_active_backup), f"{Access.BY_ROLE.value}\n")
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
@@ -125,10 +126,8 @@ def check_joinable(client: JoinClient, host: ThisHost, layout: Layout, coming: C
 
 
 def uses_tunnel_network(host: ThisHost, greeting: Mapping[str, Any]) -> bool:
-    """Return whether this host or its cluster has a separate tunnel network. Raises Refused if that is too old."""
-    if "tunnel_address" in host.fields and "has_tunnel_network" not in greeting:
-        raise older_hosts_error("a tunnel address", "the central hosts")
-    return "tunnel_address" in host.fields or bool(greeting.get("has_tunnel_network"))
+    """Return whether this host or its cluster has a separate tunnel network."""
+    return "tunnel_address" in host.fields or bool(greeting["has_tunnel_network"])
 
 
 def join_cluster(
@@ -144,7 +143,7 @@ def join_cluster(
     if is_new:
         write_secret(key_file, new_key())
     key = key_file.read_text("ascii")
-    wanted = [role.value for role in roles] or list(client.token.scope.roles)  # an older server ignores the scope
+    wanted = [role.value for role in roles] or list(client.token.scope.roles)
     settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": wanted, **host.fields}
     try:
         answer = client.join(request(key, host.name), settings)
@@ -165,6 +164,7 @@ def join_cluster(
     cluster = parse_cluster(answer["description"]).cluster
     write_atomically(layout.access_file(is_active_backup=cluster.is_active_backup), f"{answer['access']}\n")
     layout.leaving_flag.unlink(missing_ok=True)
+    write_atomically(layout.migrated_flag, "")
     store_cluster_uuid(layout, as_uuid(answer.get("cluster_uuid", "")))
     write_secret(layout.cached_cluster_file, answer["description"])
     return cluster

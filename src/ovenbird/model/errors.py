@@ -163,12 +163,6 @@ def _texts(data: dict[str, Any], *keys: str) -> dict[str, str]:
     return {key: str(data.get(key, "")).encode(errors="backslashreplace").decode() for key in keys}
 
 
-def older_hosts_error(feature: str, hosts: str) -> Refused:
-    """Return the refusal of a feature that some hosts' version lacks."""
-    message = f"{feature} needs a newer version of Ovenbird on {hosts}; nothing was changed"
-    return Refused(message, code="older_hosts", hint="upgrade all hosts first: see `ovenbird docs upgrade`")
-
-
 def preflight_error(problems: list[Problem]) -> UserError:
     """Return one error that lists every problem found on a host."""
     count = f"{len(problems)} problems" if len(problems) > 1 else "1 problem"

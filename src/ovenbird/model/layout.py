@@ -62,6 +62,11 @@ class Layout:
         """The host's cached copy of its cluster's UUID."""
         return self.state_dir / "cluster.uuid"
 
+    @property
+    def migrated_flag(self) -> Path:
+        """Exists once this host has nothing left of a build before version 0.2.0."""
+        return self.state_dir / "migrated"
+
     def access_file(self, *, is_active_backup: bool) -> Path:
         """Return the host's cached copy of the RBAC stage (`model.cluster.Access`). Each database mode has its own."""
         return self.state_dir / ("access-active-backup" if is_active_backup else "access")

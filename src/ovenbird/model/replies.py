@@ -298,7 +298,7 @@ class UpgradePlan(Reply):
     """The current or most recent upgrade of a host."""
     warnings: list[str]
     rerouted: list[str]
-    """The active-active routers whose outbound connections break once when a controller of this version takes over."""
+    """The active-active routers that a controller of this version converts, which breaks their connections once."""
     way_back: str
     """Describes the rollback."""
     ovn_path: str

@@ -1,5 +1,10 @@
 """Compares package and schema versions."""
 
+from collections.abc import Mapping
+
+OLDEST_PEER = "0.2.0"
+"""The oldest version of Ovenbird beside which this one works."""
+
 
 def as_numbers(version: str) -> tuple[int, ...]:
     """Return a version as a comparable tuple, or () if it is not numeric."""
@@ -10,3 +15,8 @@ def as_numbers(version: str) -> tuple[int, ...]:
 def is_older(one: str, other: str) -> bool:
     """Whether a version is known to be older than another one."""
     return bool(one and other) and as_numbers(one) < as_numbers(other)
+
+
+def is_too_old(versions: Mapping[str, str]) -> bool:
+    """Whether a host that reports these versions is older than any beside which this version works."""
+    return is_older(versions.get("ovenbird", "").partition("+")[0], OLDEST_PEER)

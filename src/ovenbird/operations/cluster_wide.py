@@ -45,7 +45,7 @@ class ClusterWideProcedure(Procedure):
         return any(host.name == name for host in self.service.cluster.centrals)
 
     def check_not_begun_elsewhere(self, request: Operation, at: str) -> None:
-        """Raise Refused if the operation was begun without a record by another central host."""
+        """Raise Refused if the operation was begun by another central host, and its record was ended by force."""
         if at != self.service.node and self.is_central(at):
             hint = f"run the same command on {at} to resume it; if {at} is permanently lost, remove it first"
             raise Refused(f"the {request.title} is in progress on {at}", code="busy", subject=at, hint=hint)

@@ -129,7 +129,6 @@ class Records:
 
     def require(self, needs: Requirements, own: Iterable[Problem] = (), host: str = "") -> None:
         """Raise Refused with all unmet requirements and the caller's `own` problems, whatever else is running."""
-        self._check_schema()
         if problems := [*self.problems(needs), *own]:
             subject = host or self._service.cluster.name
             message = "preflight checks failed; nothing was changed"
@@ -166,7 +165,6 @@ class Records:
         )
 
         def propose() -> Proposal[Operation]:
-            self._check_schema()
             if (same := self.running(request)) is not None:
                 return Proposal(same, None)
             if not is_adopted:
@@ -248,12 +246,6 @@ class Records:
         """Whether a request changes the databases: their members, their files or the daemons that serve them."""
         host = self._service.cluster.host(request.host)
         return request.kind in _CHANGES_DATABASES and (host is None or host.is_central)
-
-    def _check_schema(self) -> None:
-        record = self._store.state.cluster
-        if record is None or record.marks is None:
-            message = "the schema of this cluster's Ovenbird database is too old to store an operation"
-            raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts first")
 
     def _put(self, operation: Operation, comment: str, others: Iterable[Operation] = ()) -> Proposal[Operation]:
         marks = self._store.state.marks

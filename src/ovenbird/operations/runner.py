@@ -51,13 +51,6 @@ class Procedure(ABC):
         """Whether this host can continue an operation whose executor is down or has been removed."""
         return True
 
-    def unrecorded(self) -> Operation | None:
-        """Return the request for an operation that an older version has begun without a record, if there is one.
-
-        Only the host that is to run it may return it.
-        """
-        return None
-
 
 OPERATION_STEP = "operation.step"
 OPERATION_TAKEN_OVER = "operation.taken_over"
@@ -118,11 +111,7 @@ class Runner:
         return operation.is_open and operation.executor == self._service.node
 
     async def _claim(self) -> None:
-        """Record the operations that an older version began, and take over those that have lost their executor."""
-        for kind, procedure in self._procedures.items():
-            is_recorded = any(each.is_open and each.kind is kind for each in self._records.all())
-            if not is_recorded and (request := procedure.unrecorded()) is not None:
-                await self._records.start(request, is_adopted=True)
+        """Take over the operations that have lost their executor."""
         now_s, orphans = time.monotonic(), [each for each in self._records.all() if self._is_orphaned(each)]
         self._orphaned_since_s = {each.id: self._orphaned_since_s.get(each.id, now_s) for each in orphans}
         for each in orphans:

@@ -27,7 +27,7 @@ RESTART_S = 10.0
 """How long a request is repeated. Central hosts restart their agents, and so this endpoint, when another host joins."""
 RETRY_S = 0.2
 _TRY_NEXT_CODES = ("no_authority", "not_found", "another_cluster")
-"""Errors of a host that has no CA key yet, runs an older version or has missed a CA rotation; another may succeed."""
+"""Errors of a host that has no CA key yet or has missed a CA rotation; another may succeed."""
 _Check = Callable[[Mapping[str, Any]], None]
 
 

@@ -43,7 +43,7 @@ def installation_of(certificate: str) -> Installation:
     return Installation(
         host=found.host,
         id=join_id,
-        # Older versions issue certificates without an ID, also during a rolling upgrade.
+        # The certificate of the first host has no ID until it is renewed.
         begins_s=int(begins_s) if begins_s.isdecimal() else found.begins_s or 0,
         address=next(iter(found.addresses), ""),
         key=hashlib.sha256(der).hexdigest(),
@@ -141,7 +141,7 @@ def _unverified_context() -> ssl.SSLContext:
 async def _post(address: str, body: str, context: ssl.SSLContext) -> Answer:
     """Send the request without a thread, which would delay the agent's exit while a central host is down.
 
-    An error response, such as that of an older version, is an answer without content.
+    An error response is an answer without content.
     """
     reader, writer = await asyncio.open_connection(address, JOIN_PORT, ssl=context)
     try:

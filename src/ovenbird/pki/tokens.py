@@ -46,7 +46,7 @@ class Scope:
     """What a join token allows.
 
     The scope is the prefix of the secret (`host.compute.RANDOM`), so the hash that the cluster stores covers it, and a
-    token with an edited scope is rejected. Older versions treat such a secret like any other.
+    token with an edited scope is rejected.
     """
 
     purpose: str = ""

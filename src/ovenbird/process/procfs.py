@@ -95,3 +95,8 @@ def _read(path: str) -> str:
 def uptime_s() -> int:
     """Return the whole seconds of /proc/uptime."""
     return int(time.clock_gettime(time.CLOCK_BOOTTIME))
+
+
+def boot_id() -> str:
+    """Return the ID that the kernel has given this boot."""
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

@@ -217,7 +217,6 @@ def _flow_spread_lines(data: dict[str, Any]) -> list[str]:
 
 
 def _render_run(data: dict[str, Any]) -> str:
-
     def ms(value: float | None) -> str:
         return "-" if value is None else f"{value:.0f} ms"
 

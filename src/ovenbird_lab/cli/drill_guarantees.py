@@ -132,7 +132,6 @@ def _misfits(
 
 
 def _cells(name: str, layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> Generator[Cell]:
-
     if cases := _cases(layout, conditions, events):
         with running_site(name, layout) as site:
             for case in cases:
@@ -146,7 +145,6 @@ def _cases(layout: Layout, conditions: Sequence[str], events: Sequence[str]) -> 
 
 
 def _ordinary_cells(name: str, layout: Layout, events: Sequence[str]) -> Generator[ordinary.Cell]:
-
     if cases := [case for case in ordinary.cases(layout.uplink) if not events or case.event in events]:
         require_programs(case.event for case in cases)
         with ordinary_site(name, layout.uplink) as site:

@@ -238,7 +238,6 @@ def _title(run: Run) -> str:
 
 
 def _summary(run: Run) -> dict[str, Any]:
-
     meta: Meta = run.meta
     return {"seed": meta.seed, "baseline": meta.baseline, "folder": str(run.folder), "page": str(run.folder / PAGE)}
 

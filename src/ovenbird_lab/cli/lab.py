@@ -1,6 +1,5 @@
 """`ovenbird lab`: create a complete cluster on this machine, inspect its nodes, and remove it."""
 
-import copy
 import os
 import subprocess
 import time
@@ -144,11 +143,6 @@ def down(lab_names: tuple[str, ...], name: str | None, every: bool) -> None:
         say(f"lab {each} was removed" if remove(each) else f"there is no lab {each}")
 
 
-_destroy = copy.copy(down)
-_destroy.hidden = True
-lab.add_command(_destroy, "destroy")
-
-
 def _one_name(argument: str | None, option: str | None) -> str | None:
     """Return the lab name from the argument or the option. Raises `UsageError` if both are given and differ."""
     if argument and option and argument != option:
@@ -169,11 +163,6 @@ def list_(output: str) -> None:
     ]
     rows = [[one["name"], NEWER if one["nodes"] is None else f"{one['up']} of {one['nodes']} nodes"] for one in data]
     emit({"labs": data}, output, lambda: table(["lab", "up"], rows) if rows else "there are no labs")
-
-
-_ls = copy.copy(list_)
-_ls.hidden = True
-lab.add_command(_ls, "ls")
 
 
 @lab.command(epilog="Example: ovenbird lab ps -o json")
@@ -215,7 +204,6 @@ def _labs() -> dict[str, Lab | None]:
 
 
 def _rows(found: Lab) -> list[dict[str, Any]]:
-
     faults = active(found)
     return [
         {

@@ -52,7 +52,6 @@ def open_lab(name: str | None) -> Lab:
 
 
 def _lab_nodes(ctx: click.Context, _incomplete: str) -> list[str]:
-
     lab = Lab.open(resolve_lab_name(ctx.params.get("name") or ctx.find_root().params.get("lab")))
     return [*lab.nodes, lab.outside.name]
 

@@ -98,7 +98,6 @@ WITHOUT_SNAT = router("gateways: {mode: active-active, active: 2}", "snat: false
         ([router(), balancer("a")], balancer("b", UDP), "the connections through LoadBalancer/lb"),
         ([routes("via: 192.168.1.11")], WITH_NARROWER_ROUTE, "the connections to 10.7.0.0/25 that change"),
         ([ONLY_ROUTE_HAS_SNAT], ONLY_ROUTE_HAS_SNAT.replace(".0.1,", ".0.5,"), "the outbound connections from 10.7"),
-        ([spread("failover: controller")], balancer("a"), "the external connections of Port/a"),
     ],
 )
 def test_change_that_breaks_connections_names_them(before, change, named):

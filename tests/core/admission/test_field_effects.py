@@ -152,7 +152,6 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
     "RouterGateways": {
         "mode": ("active-standby", "shared", "gateway-router", "active-active"),
         "active": (3,),
-        "failover": ("controller",),
         "count": (2,),
         "zones": (["east"],),
         "failback": ("preempt", "manual"),
@@ -193,6 +192,7 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
     "HealthCheck": dict.fromkeys(("interval_s", "timeout_s", "failures", "successes"), (7,)),
 }
 """Other values for each field, by model. Fields that hold further models need none."""
+ONE_VALUE = {("RouterGateways", "failover")}
 ALWAYS_REFUSED = {("LoadBalancer", "network")}
 """Fields that cannot change alone: a load balancer's router has only one external network."""
 
@@ -215,7 +215,9 @@ def fields_of(model: type[BaseModel]) -> Iterator[tuple[str, str]]:
         yield from fields_of(nested[0]) if nested else [(model.__name__, field.alias or name)]
 
 
-FIELDS = sorted({field for model in KINDS.values() if model not in CLUSTER_KINDS for field in fields_of(model)})
+FIELDS = sorted(
+    {field for model in KINDS.values() if model not in CLUSTER_KINDS for field in fields_of(model)} - ONE_VALUE
+)
 
 
 def places_in(value: Any, path: Path) -> Iterator[tuple[tuple[str, str], Path, Any]]:

@@ -132,7 +132,7 @@ def test_backup_is_restored_with_all_addresses_after_the_objects_are_lost(steps)
         getattr(history, name)(argument)
     backup = {declared.key: declared for declared in history.state.inventory}
     earlier = EarlierState(objects=backup, attachments=(), cause="", is_backup=True)
-    options = {"dry_run": True, "batched": False, "capabilities": BASELINE, "guests": {}, "guard": None}
+    options = {"dry_run": True, "capabilities": BASELINE, "guests": {}, "guard": None}
     changes = revert(DeclaredState(), history.cluster, earlier, **options).outcome.changes
     assert {change.key: (change.new.spec, change.new.assigned) for change in changes} == {
         key: (declared.spec, declared.assigned) for key, declared in backup.items()

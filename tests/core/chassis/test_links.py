@@ -3,12 +3,10 @@
 The input is what iproute2 6.1 prints. tests/daemons/chassis/test_host_network.py runs such commands on a real kernel.
 """
 
-import json
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 import pytest
 
-from ovenbird.host.host_network.move import _parse_move
 from ovenbird.plan.chassis import links
 from ovenbird.plan.chassis.links import KernelState, config_of
 
@@ -153,13 +151,6 @@ def test_stored_slots_keep_their_form():
         ("neighbour", 4, "192.0.2.6"),
     }
     assert links.route_slot("unicast ::/0 from fd00::/8 tos 0x10 table 7 metric 5", 6) == "IPv6 ::/0 fd00::/8 0x10 7 5"
-
-
-def test_nexthop_details_that_an_earlier_version_stored_as_a_route_are_not_restored():
-    config = config_of(HOST, "eth0")
-    details = links.Item(kind="route", family=4, slot="IPv4 id    ", words="nh_info id 1 via 192.0.2.1 dev %LINK%")
-    record = {"given_up": "", "bridge": "br-ext", "mac": MAC, "config": [*map(asdict, (*config, details))]}
-    assert _parse_move(json.dumps(record).encode(), "").config == config
 
 
 def test_missing_interface_has_no_configuration():

@@ -10,7 +10,6 @@ from ovenbird.plan.chassis.switch import (
     AddBridge,
     AddPort,
     Datapath,
-    MovePort,
     PortView,
     RemoveBridge,
     RemovePort,
@@ -22,7 +21,6 @@ from ovenbird.plan.chassis.switch import (
     keeping_flows,
     plan_switch,
 )
-from ovenbird.plan.chassis.vlans import plan_vlan_move
 
 
 def test_settings_of_a_gateway():
@@ -163,22 +161,6 @@ def test_vlan_bridge_is_removed_with_its_uplink():
     steps = plan_switch(wanted(replace(GATEWAY, uplinks={})), applied(wanted()))
     assert RemoveBridge("bridge br-ext_vlans") in steps
     assert {step.name for step in steps if isinstance(step, RemovePort)} == {"eth1", "patch-ext-to-ext_vlans"}
-
-
-def test_an_old_mapping_changes_only_together_with_the_patch_ports_of_vlan_networks():
-    view = applied(wanted())
-    view = replace(view, external_ids={**view.external_ids, "ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext"})
-    for name in ("public", "rack"):
-        port = PortView(uuid=name, mark="", interface_uuid="i", interface_ids={})
-        view = with_port(view, "br-ext", f"patch-{name}_localnet-to-br-int", port)
-    assert plan_switch(wanted(), view) == ()
-    localnets = {"public_localnet": "ext", "rack_localnet": "ext_vlans", "elsewhere_localnet": "ext_vlans"}
-    assert plan_vlan_move(view, localnets) == (
-        SetKeys({"ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext_vlans"}, frozenset()),
-        MovePort("bridge br-ext", "bridge br-ext_vlans", "rack", "patch-rack_localnet-to-br-int"),
-    )
-    assert plan_vlan_move(view, {"public_localnet": "ext"}) == (), "SB does not know all patch ports"
-    assert plan_vlan_move(applied(wanted()), localnets) == ()
 
 
 def test_interface_names_fit_and_differ():

@@ -9,7 +9,6 @@ from ovenbird.model.cluster import Bgp, tunnel_bridge
 from ovenbird.plan.chassis import switch
 from ovenbird.plan.chassis.controller_settings import chassis_mac
 from ovenbird.plan.chassis.switch import Datapath, PortView, WantedBridge, WantedPort, describe_steps, plan_switch
-from ovenbird.plan.chassis.vlans import plan_vlan_move
 
 NIC_MAC, MAPPINGS = "02:00:00:00:00:aa", "ovn-bridge-mappings"
 
@@ -139,16 +138,6 @@ def test_bridge_of_a_tunnel_network_exists_only_with_the_userspace_datapath():
     assert (view.bridge_of("eth2"), view.bridge_of("eth3")) == (bridge.name, "")
     assert plan_switch(in_kernel, view) == (switch.RemoveBridge(f"bridge {bridge.name}"),)
     assert not any(isinstance(step, switch.RemoveBridge) for step in plan_switch(wanted(COMPUTE), view))
-
-
-def test_vlan_networks_of_one_uplink_move_although_those_of_another_must_wait():
-    view = applied(wanted(replace(GATEWAY, uplinks={"a": "eth1", "b": "eth2"})))
-    view = with_ids(view, **{MAPPINGS: "a:br-a,a_vlans:br-a,b:br-b,b_vlans:br-b"})
-    view = with_port(view, "br-b", "patch-rack-to-br-int", foreign_port("p"))
-    view = replace(view, bridges={name: bridge for name, bridge in view.bridges.items() if name != "br-a_vlans"})
-    steps = plan_vlan_move(view, {"rack": "b_vlans"})
-    assert steps[0].set == {MAPPINGS: "a:br-a,a_vlans:br-a,b:br-b,b_vlans:br-b_vlans"}
-    assert describe_steps(steps[1:], view) == "port patch-rack-to-br-int of br-b_vlans"
 
 
 def test_removed_bridge_does_not_hold_up_the_repairs_of_others():

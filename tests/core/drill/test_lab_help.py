@@ -20,9 +20,3 @@ def listing(group: click.Group) -> dict[str, str]:
 def test_summaries_are_not_truncated(group: click.Group) -> None:
     visible = {name: command for name, command in group.commands.items() if not command.hidden}
     assert listing(group) == {name: (command.help or "").splitlines()[0] for name, command in visible.items()}
-
-
-def test_ls_is_a_hidden_alias_of_list() -> None:
-    assert "list" in listing(lab)
-    assert "ls" not in listing(lab)
-    assert lab.commands["ls"].callback is lab.commands["list"].callback

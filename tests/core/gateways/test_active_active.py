@@ -1,15 +1,14 @@
-"""How an active-active router gets and keeps its kind of failover, and what is stored for it."""
-
-import json
+"""How an active-active router fails over, and how a stored one of the first form is converted."""
 
 import pytest
 
+from ovenbird.controller.store.migration import propose_conversion
 from ovenbird.controller.store.records import object_row, read_object
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import Document, parse_documents
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.plan.admission.admit import AdmissionContext, admit
-from ovenbird.plan.diagnosis.replication import conversion_findings
 from ovenbird.plan.gateways.ports import router_needs
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
@@ -23,16 +22,16 @@ MANIFEST = """
 """
 
 
-def admitted(base: Inventory, documents: list[Document], *, offers_bfd: bool = True) -> tuple[Inventory, str]:
+def admitted(base: Inventory, documents: list[Document]) -> tuple[Inventory, str]:
     """Return the resulting objects, and the warnings as one text."""
-    around = AdmissionContext(offers_bfd=offers_bfd)
+    around = AdmissionContext()
     admission = admit(base, documents, physnets=frozenset({"ext"}), underlay_mtu=1500, revision=1, around=around)
     objects = {declared.key: declared for declared in base} | {change.key: change.new for change in admission.changes}
     return Inventory(objects.values()), " ".join(warning.message for warning in admission.warnings)
 
 
-def applied(base: Inventory, gateways: str, *, external: str = "", offers_bfd: bool = True) -> tuple[Inventory, str]:
-    return admitted(base, parse_documents(MANIFEST % (external, gateways), "f.yaml"), offers_bfd=offers_bfd)
+def applied(base: Inventory, gateways: str, *, external: str = "") -> tuple[Inventory, str]:
+    return admitted(base, parse_documents(MANIFEST % (external, gateways), "f.yaml"))
 
 
 def router(inventory: Inventory) -> Declared:
@@ -41,16 +40,7 @@ def router(inventory: Inventory) -> Declared:
 
 def is_moved_by_the_controller(inventory: Inventory) -> bool:
     (pinned,) = {need.pinned for need in router_needs(inventory)}
-    assert [finding.rule for finding in conversion_findings(inventory)] == ["router.controller_failover"] * pinned
     return pinned
-
-
-@pytest.fixture
-def old() -> Inventory:
-    """A router that was created while some host ran an older version."""
-    inventory, warnings = applied(Inventory(), "mode: active-active", offers_bfd=False)
-    assert "older version" in warnings
-    return inventory
 
 
 @pytest.mark.parametrize("before", ["", "mode: active-standby", "mode: gateway-router"])
@@ -63,29 +53,17 @@ def test_router_that_becomes_active_active_fails_over_by_bfd(before: str) -> Non
     assert read_object(object_row(router(inventory))) == router(inventory)
 
 
-def test_old_router_stays_readable_for_older_hosts_when_it_is_edited(old: Inventory) -> None:
-    inventory, warnings = applied(old, "mode: active-active, active: 3")
-    assert is_moved_by_the_controller(inventory)
-    assert warnings == "this change breaks most outbound connections through the router's SNAT"
+def test_stored_router_of_the_first_form_is_read_and_converted_with_its_addresses() -> None:
+    inventory, _ = applied(Inventory(), "mode: active-active, failover: bfd")
     row = object_row(router(inventory))
-    assert json.loads(row["assigned"]).keys() == {"address", "mac", "others"}
-    assert "failover" not in row["spec"]
-
-
-def test_conversion_warns_keeps_the_addresses_and_outlasts_its_field(old: Inventory) -> None:
-    converted, warnings = applied(old, "mode: active-active, failover: bfd")
-    assert "breaks the connections" in warnings
-    addresses = [[(port.address, port.mac) for port in gateway_ports_of(router(state))] for state in (old, converted)]
-    assert addresses[0] == addresses[1]
-    inventory, warnings = applied(converted, "mode: active-active")
-    assert (is_moved_by_the_controller(inventory), warnings) == (False, "")
-
-
-def test_rollback_undoes_a_conversion(old: Inventory) -> None:
-    converted, _ = applied(old, "mode: active-active, failover: bfd")
-    inventory, warnings = admitted(converted, [Document(*KEY, router(old).spec, was=router(old))])
-    assert is_moved_by_the_controller(inventory)
-    assert "breaks the connections" in warnings
+    row |= {"spec": row["spec"].replace("bfd", "controller"), "assigned": row["assigned"].replace("true", "false")}
+    state = DeclaredState()
+    state.inventory = Inventory([*(each for each in inventory if each.key != KEY), read_object(row)])
+    assert is_moved_by_the_controller(state.inventory)
+    (change,) = propose_conversion(state).result.changes
+    assert change.new.assigned == router(inventory).assigned
+    with pytest.raises(UserError):
+        applied(Inventory(), "mode: active-active, failover: controller")
 
 
 def test_failover_is_refused_in_other_modes() -> None:
@@ -100,7 +78,6 @@ def test_failover_is_refused_in_other_modes() -> None:
         ("", "", {"ip4"}),
         ("", "snat6: true", {"ip4", "ip6"}),
         ("", "snat: false", set()),
-        ("failover: controller", "snat6: true", set()),
     ],
 )
 def test_policies_replace_the_hash_only_where_the_gateway_decides_the_address(

@@ -62,7 +62,7 @@ def test_only_debian_12_and_13_count_as_tested():
 
 def test_a_kernel_without_pidfds_is_refused_at_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(syscalls, "_PIDFD_OPEN", -1)  # the kernel answers ENOSYS
-    for command, words in ((agent, ["--root", str(tmp_path)]), (init, ["--dry-run"]), (lab, ["ls"])):
+    for command, words in ((agent, ["--root", str(tmp_path)]), (init, ["--dry-run"]), (lab, ["list"])):
         error = CliRunner().invoke(command, words).exception
         assert isinstance(error, UserError)
         assert error.code == "no_pidfd"

@@ -13,7 +13,6 @@ from ovenbird.plan.operations.conversion import (
     RestoreCentralRole,
     conversion_problems,
     next_step,
-    unrecorded_conversion,
     with_central_role,
     with_model,
 )
@@ -115,12 +114,6 @@ def test_preflight_names_every_problem():
     only_central = replace(pair, hosts=tuple(replace(one, roles=frozenset({Role.CENTRAL})) for one in pair.hosts))
     assert [each.name for each in conversion_problems(only_central, TO_BACKUPS)] == ["h2", ""]
     assert len(list(conversion_problems(with_model(pair, "active-backup"), replace(TO_BACKUPS, to=RAFT)))) == 1
-
-
-def test_conversion_of_an_older_version_is_read_from_its_mark():
-    marks = {":databases": '{"to":"raft","at":"h1","hosts":["h1"],"new":1}'}
-    assert unrecorded_conversion(marks) == Conversion(to="raft", at="h1", hosts=("h1",))
-    assert unrecorded_conversion({}) is None
 
 
 def test_conversion_to_raft_drops_active_backup_settings():

@@ -202,6 +202,7 @@ TRIGGERS = {
     "host.second_cluster": (healthy(second_cluster={"c4": "10.0.0.4"}), HealthStatus.DEGRADED),
     "database.two_members": (healthy(databases=(database(states=(L, F)),)), HealthStatus.DEGRADED),
     "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), HealthStatus.DEGRADED),
+    "host.too_old": (reporting(versions={"ovenbird": "0.1.0.20270101"}), HealthStatus.DEGRADED),
     "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
     "agent.repair_withheld": (reporting(daemons={"bird": DaemonReport(not_repaired="hung")}), HealthStatus.DEGRADED),
     "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),

@@ -1,12 +1,11 @@
 """When certificates are renewed, and when the operator is warned."""
 
-import json
 from dataclasses import replace
 
 import pytest
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.records.marks import CA_ROTATION_MARK, OLD_RENEWALS_MARK, RENEWAL_MARK
+from ovenbird.model.records.marks import CA_ROTATION_MARK, RENEWAL_MARK
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.operations.ca_rotation import ca_rotation, is_rotated
 from ovenbird.plan.status.certificates import (
@@ -71,11 +70,10 @@ def test_operator_is_warned_only_when_renewal_is_long_overdue() -> None:
     assert describe_expiry(of_days(1), NOW_S) == "expires in 1 day"
 
 
-@pytest.mark.parametrize("mark", ["", "[]", "{", '{"h1": "ab"}'])
-def test_renewal_request_applies_to_one_host_and_certificate(mark: str) -> None:
-    assert not is_renewal_requested({OLD_RENEWALS_MARK: mark, RENEWAL_MARK + "h1": "ab"}, "h2", "ab")
-    for marks in ({OLD_RENEWALS_MARK: json.dumps({"h2": "ab"})}, {OLD_RENEWALS_MARK: mark, RENEWAL_MARK + "h2": "ab"}):
-        assert [serial for serial in ("ab", "cd", "") if is_renewal_requested(marks, "h2", serial)] == ["ab"]
+def test_renewal_request_applies_to_one_host_and_certificate() -> None:
+    marks = {RENEWAL_MARK + "h2": "ab"}
+    assert not is_renewal_requested(marks, "h1", "ab")
+    assert [serial for serial in ("ab", "cd", "") if is_renewal_requested(marks, "h2", serial)] == ["ab"]
 
 
 def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:

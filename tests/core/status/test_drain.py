@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from ovenbird.cli.gateways.drain import unsafe_error, verdict_lines
 from ovenbird.plan.gateways.values import Gateways, RouterState
 from ovenbird.plan.status.impact.drain import Dependent, bfd_pair, dependents, is_safe
 from ovenbird.plan.workloads.inventory import ExternalPort, GatewayPort, Kind, State, Workload, WorkloadInventory
@@ -57,10 +56,3 @@ def test_two_gateways_are_a_pair_only_without_a_third_peer_that_is_up():
     assert bfd_pair(("g1", "g2", "dead"), {"g2", "also-dead"}, up) == {"g1", "g2"}
     for gateways, senders in ((("g1", "g2"), {"g2", "n1"}), (("g1", "g2", "g3"), {"g2"}), (("g1", "g2"), set())):
         assert not bfd_pair(gateways, senders, up)
-
-
-def test_answer_of_an_older_server_is_not_taken_for_safe():
-    answer = {"foreign_routers": [{"name": "theirs"}]}
-    assert unsafe_error("g1", answer, dry_run=False).code == "not_safe"
-    unknown, staying = verdict_lines("g1", answer, dry_run=False)
-    assert ("unknown" in unknown, "theirs" in staying) == (True, True)

@@ -18,7 +18,6 @@ from tests.waiting import eventually, stays_true
 
 from ovenbird.host.host_network import host_addresses, link_services, rollback
 from ovenbird.host.host_network.host_addresses import HostAddresses
-from ovenbird.host.switch.link import give_to_userspace
 from ovenbird.host.switch.underlay import find_interface, was_moved
 from ovenbird.install.host_network import move_problems
 from ovenbird.model.cluster import Host
@@ -345,23 +344,6 @@ async def test_boot_waits_for_the_previous_routes_of_the_interface(host: OneNic)
         sh(step)
     await asyncio.wait_for(placing, 10)
     assert ip_state("br-ext") == before
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("bridge_has_it", [True, False])
-async def test_move_made_by_an_earlier_version_is_adopted(host: OneNic, bridge_has_it: bool) -> None:
-    host.vsctl(f"add-port br-ext eth0 -- set Bridge br-ext other_config:hwaddr={MAC}")
-    await give_to_userspace("eth0")
-    if bridge_has_it:
-        sh(f"ip link set br-ext up; {PLAIN.replace('eth0', 'br-ext')}")
-    stored = {"interface": "eth0", "mac": MAC, "mtu": 1500, "addresses": [f"{ADDRESS}/24"], "home": "br-ext"}
-    stored |= {"routes": [f"default via {GATEWAY}"], "former": ["10.0.0.7/24"]}
-    rollback.write_atomically(host.layout.state_dir / "underlay.json", json.dumps(stored))
-    async with running(await host.agent(ext="eth0")) as addresses:
-        assert (states(addresses), on("br-ext")) == ([], [ADDRESS])
-    async with running(await host.agent()):
-        assert sh("ip route show default").split() == ["default", "via", GATEWAY, "dev", "br-phy"]
-        assert answers(GATEWAY)
 
 
 @pytest.mark.long

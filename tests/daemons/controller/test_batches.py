@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 from tests.controller_bench import CLUSTER, Databases, documents, network, port
 from tests.packing_process import PORTS, declaration
-from tests.raft_cluster import OVENBIRD_SCHEMA, RaftDatabase
 from tests.waiting import eventually
 
 from ovenbird.controller.events import BATCH_UNPACKED, Events
@@ -172,15 +171,3 @@ async def test_consecutive_large_changes(dbs: Databases, store: Store) -> None:
             await other.unpack(timeout_s=TIMEOUT_S)
         await assert_unpacked(other, half + 10 + 1)
         assert not other.inventory.get(Key("Port", "vm0")).spec.port_security  # type: ignore[union-attr]
-
-
-async def test_older_schema_gets_rows_instead_of_batches(tmp_path: Path) -> None:
-    schema = json.loads(OVENBIRD_SCHEMA.read_text())
-    del schema["tables"]["Batch"]
-    older = tmp_path / "older.ovsschema"
-    older.write_text(json.dumps(schema))
-    with RaftDatabase(tmp_path / "db", Database.OVENBIRD.value, older, size=1) as database:
-        async with Store(CLUSTER, Events("c1"), remotes=database.remotes) as store:
-            await store.ready(30)
-            await store.apply(documents(WIDE, *declaration()), timeout_s=TIMEOUT_S)
-            assert len(await rows(store, "Object", "name")) == PORTS + 1

@@ -217,11 +217,11 @@ async def test_takeover_fails_if_the_heartbeat_has_advanced(dbs: Databases) -> N
         await eventually(lambda: beats(service) > seen.beat, within_s=10)
         claim = Claim(seen.epoch + 1, seen.epoch, control, preempted=seen)
         with pytest.raises(WaitFailed):
-            await service.store.client.transact(raise_epoch(claim, "thief", beats=True), timeout_s=10)
+            await service.store.client.transact(raise_epoch(claim, "thief"), timeout_s=10)
         assert service.pulses.last is not None and service.pulses.last.holder == "one"
         # Without the heartbeat condition, the same transaction succeeds.
         now = replace(claim, preempted=None)
-        await service.store.client.transact(raise_epoch(now, "thief", beats=True, taken="from one"), timeout_s=10)
+        await service.store.client.transact(raise_epoch(now, "thief", taken="from one"), timeout_s=10)
         await eventually(lambda: service.events.counts[LEADERSHIP_LOST], within_s=10)
 
 

@@ -8,11 +8,10 @@ from pathlib import Path
 
 import pytest
 from tests.controller_bench import CLUSTER, SCHEMAS, databases, documents, network, port
-from tests.daemons.hosts.upgrade_schema_support import schema_1_8
 from tools.mark_reference import PAGE, with_current_table
 
 from ovenbird.controller.events import Events
-from ovenbird.controller.store.marks import drop_mark, propose_moves, put_mark, require_same_operations
+from ovenbird.controller.store.marks import drop_mark, put_mark, require_same_operations
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.records.marks import KINDS, agent_conditions, all_marks
@@ -21,14 +20,13 @@ from ovenbird.process.daemons.schemas import packaged_schema
 
 pytestmark = pytest.mark.daemons
 
-FLAGS = {":access": "by-role", ":authority": "{}", ":pause": "{}", ":of-a-newer-version": "x", "foreign": "x"}
 RECORDS = {
     **{key: f'{{"was": "{key}"}}' for key in (":told", ":operations", ":order", ":upgrade", ":restored-from")},
     **{key: f'{{"was": "{key}"}}' for key in (":join:h1", ":left:h2:1f", ":lost:1f", ":replaced:c9", ":client:cms")},
     ":removed": '{"192.0.2.99": 1}',
     "c3": 32 * "f",
 }
-"""What schema 1.8.0 had in the map, and only central hosts need."""
+"""What only central hosts need."""
 
 
 @asynccontextmanager
@@ -61,22 +59,9 @@ async def write_as_older_version(store: Store, marks: Mapping[str, str]) -> None
     await commit(store, txn)
 
 
-async def report(store: Store, host: str, **facts: object) -> None:
-    txn = Transaction()
-    if host not in store.state.nodes:
-        txn.insert("Node", {"name": host})
-    txn.update("Node", {"facts": json.dumps(facts)}, where=[("name", "==", host)])
-    await commit(store, txn)
-
-
 async def put(store: Store, marks: Mapping[str, str]) -> None:
     for key, text in marks.items():
         await store.write(lambda key=key, text=text: put_mark(store.state, key, text, "test"))
-
-
-async def move(store: Store) -> None:
-    await store.write(lambda: propose_moves(store.state))
-    assert propose_moves(store.state).txn is None
 
 
 def without_own(marks: Mapping[str, str]) -> dict[str, str]:
@@ -115,66 +100,25 @@ async def test_changes_and_records_reach_only_the_hosts_that_need_them(store: St
         assert (h1.version - before, seen_by(h1)) == (1, {":pause": "{}"})
 
 
-async def test_conversion_moves_all_records_and_a_downgrade_moves_them_back(tmp_path: Path) -> None:
+async def test_marks_in_the_map_are_moved_to_their_rows_and_unknown_ones_stay(store: Store) -> None:
+    staying = {":access": "by-role", ":pause": "{}", ":of-a-newer-version": "x", "foreign": "x"}
     joins = {f":join:s{number}": f'{{"id": "{number}", "begins_s": 0}}' for number in range(500)}
-    stored = FLAGS | RECORDS | joins
-    async with store_with(tmp_path, schema_1_8()) as store:
-        await write_as_older_version(store, stored | {"probed": "1"})
-        assert propose_moves(store.state).txn is None
-        await store.client.call("convert", ["Ovenbird", packaged_schema(Database.OVENBIRD)], timeout_s=30)
-        await store.wait_for(lambda: store.synced and store._replica.has("Request"), timeout_s=30)
-        await move(store)
-        assert (without_own(store.state.marks), without_own(store.state.marks_in_map)) == (stored, FLAGS)
-        assert "c1" not in store.state.marks_in_map
-
-        await report(store, "c2", reads_schema="1.8.0")
-        await move(store)
-        assert (without_own(store.state.marks_in_map), store.state.marks_in_rows) == (stored, {})
-        await report(store, "c2", reads_schema="1.10.0")
-        await move(store)
-        assert (without_own(store.state.marks), without_own(store.state.marks_in_map)) == (stored, FLAGS)
+    await put(store, {":client:cms": "outdated"})
+    await write_as_older_version(store, staying | RECORDS | joins | {"probed": "1", ":renew": "{}", ":logs": "{}"})
+    await store.wait_for(lambda: without_own(store.state.cluster.marks) == staying, timeout_s=30)
+    assert without_own(store.state.marks) == staying | RECORDS | joins
 
 
-async def test_older_compute_host_keeps_only_what_it_reads_in_the_map(store: Store) -> None:
-    needed = {":removed": RECORDS[":removed"], ":renew": '{"h1": "ab"}'}
-    await report(store, "h1", certificate={"serial": "ab"})
-    await put(store, RECORDS | needed)
-    await move(store)
-    assert without_own(store.state.marks_in_map) == needed
-    await report(store, "h1", certificate={"serial": "ab"}, reads_schema="1.9.0")
-    await move(store)
-    assert set(without_own(store.state.marks_in_map)) == {":renew"}, "the certificate has not been renewed yet"
-    await report(store, "h1", certificate={"serial": "cd"}, reads_schema="1.9.0")
-    await move(store)
-    assert (without_own(store.state.marks), without_own(store.state.marks_in_map)) == (RECORDS, {})
-
-
-async def test_late_write_of_an_older_version_replaces_the_row(store: Store) -> None:
-    await put(store, {":client:cms": "first"})
-    await write_as_older_version(store, {":client:cms": "second"})
-    assert store.state.marks[":client:cms"] == "second"
-    await move(store)
-    assert (store.state.marks_in_rows[":client:cms"], without_own(store.state.marks_in_map)) == ("second", {})
-
-
-@pytest.mark.parametrize("overtaking", ["row", "map"])
-@pytest.mark.parametrize("before", ["absent", "row", "map"])
-async def test_write_from_an_outdated_state_fails_wherever_the_mark_is(
-    store: Store, before: str, overtaking: str
-) -> None:
-    writers, key = {"row": put, "map": write_as_older_version}, ":operations"
-    if before != "absent":
-        await writers[before](store, {key: "first"})
+@pytest.mark.parametrize("key", [":operations", ":pause"], ids=["row", "map"])
+@pytest.mark.parametrize("exists", [False, True])
+async def test_write_from_an_outdated_state_fails(store: Store, key: str, exists: bool) -> None:
+    await put(store, {key: "first"} if exists else {})
     guarded = Transaction()
     require_same_operations(guarded, store.state)
     await commit(store, guarded)
-    proposals = (
-        put_mark(store.state, key, "outdated", ""),
-        drop_mark(store.state, key, ""),
-        propose_moves(store.state),
-    )
-    await writers[overtaking](store, {key: "second"})
-    for txn in (guarded, *(each.txn for each in proposals if each.txn is not None)):
+    outdated = [put_mark(store.state, key, "outdated", "").txn, drop_mark(store.state, key, "").txn]
+    await put(store, {key: "second"})
+    for txn in filter(None, [*outdated, guarded if key == ":operations" else None]):
         with pytest.raises(WaitFailed):
             await commit(store, txn)
     assert store.state.marks[key] == "second"

@@ -1,16 +1,13 @@
-"""The history's limits, passwords, concurrent changes and older schemas, on a real database."""
+"""The history's limits, passwords and concurrent changes, on a real database."""
 
 import json
-import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.controller_bench import CLUSTER, SCHEMAS, databases, documents, network, port
-from tests.daemons.hosts.upgrade_schema_support import schema_1_7
-from tests.waiting import eventually
+from tests.controller_bench import CLUSTER, databases, documents, network, port
 
 from ovenbird.api.objects.rollback import History
 from ovenbird.api.objects.rollback_and_restore import restore
@@ -19,7 +16,6 @@ from ovenbird.controller.hosts.removal import delete_host
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import batches, history
 from ovenbird.controller.store.state import DeclaredState
-from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
 from ovenbird.model.manifests.documents import Document
@@ -27,23 +23,14 @@ from ovenbird.model.objects.kinds import Key
 from ovenbird.model.records.operations import Activity, Kind, Operation
 from ovenbird.operations.records import Records
 from ovenbird.ovsdb import Transaction
-from ovenbird.process.daemons.schemas import packaged_version
 
 pytestmark = pytest.mark.daemons
 BLUE = network("blue", "10.0.0.0/16")
 
 
 @pytest.fixture
-def schema() -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text())
-    return found
-
-
-@pytest.fixture
-async def service(tmp_path: Path, schema: dict[str, Any]) -> AsyncIterator[ControllerService]:
-    file = tmp_path / "ovenbird.ovsschema"
-    file.write_text(json.dumps(schema))
-    with databases(tmp_path, size=1, schemas={**SCHEMAS, Database.OVENBIRD: file}) as dbs:
+async def service(tmp_path: Path) -> AsyncIterator[ControllerService]:
+    with databases(tmp_path, size=1) as dbs:
         async with dbs.candidate("c1", replace(CLUSTER, declared=True)) as found:
             await found.store.ready(30)
             yield found
@@ -151,24 +138,3 @@ async def test_hosts_are_not_rolled_back_and_their_passwords_are_not_kept(servic
     assert [each.name for each in answer["warnings"]] == ["g1", "h1"]
     del before[Key("Network", "blue")]
     assert declared(service) == before
-
-
-@pytest.mark.parametrize("schema", [schema_1_7()], ids=["1.7.0"])
-async def test_the_history_begins_when_the_schema_is_converted(service) -> None:
-    store = service.store
-    assert (await store.apply(documents(BLUE, port("vm1", "blue"), port("vm2", "blue")))).rollback_to is None
-    for name in ("vm1", "vm2"):
-        await store.attach(name, "h1", {})
-    await store.detach("vm2")
-    assert await refusal(service, 0) == "older_database"
-
-    txn, facts = Transaction(), json.dumps({"reads_schema": packaged_version(Database.OVENBIRD)})
-    for host in CLUSTER.centrals:
-        txn.insert("Node", {"name": host.name, "heartbeat_s": int(time.time()), "facts": facts})
-    await store.client.transact(txn, timeout_s=10)
-    await eventually(lambda: store.synced and store.keeps_history, within_s=30)
-    before = declared(service), store.attachments()
-    assert (await store.delete([Key("Port", "vm1")], detach=True)).rollback_to == 1
-    assert await refusal(service, 0) == "revision_too_old"
-    await roll_back(service, 1)
-    assert (declared(service), store.attachments()) == before

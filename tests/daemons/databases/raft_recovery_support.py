@@ -13,7 +13,15 @@ from ovenbird.ovsdb import Client, Transaction
 
 def recover(site: Site, name: str, *words: str) -> dict:
     """Run the recovery command on a host, and return its JSON result or error."""
-    command = [str(Path(sys.prefix, "bin/ovenbird")), "recover", "--root", str(site.layout(name).root), "--node", name]
+    command = [
+        str(Path(sys.prefix, "bin/ovenbird")),
+        "db",
+        "recover",
+        "--root",
+        str(site.layout(name).root),
+        "--node",
+        name,
+    ]
     entered = site.enter(*command, *words, "-o", "json")
     done = subprocess.run(entered, capture_output=True, text=True, timeout=120, check=False)
     return json.loads(done.stdout)

@@ -125,12 +125,12 @@ async def test_leadership_transfers_and_restarts_lose_no_writes(site: Site) -> N
     before = await leaders(site)
     async with written(site) as found:
         for name in sorted(set(before.values())):
-            done = await ask(site, "c2", "move-leader", name, "-o", "json")
+            done = await ask(site, "c2", "db", "move-leader", name, "-o", "json")
             assert done.status == 0, done
             assert [step["leader"] != name for step in done.json["steps"]] == [True] * 3
         pids = {name: site.pids(name) for name in NAMES}
         for name in NAMES:
-            done = await ask(site, "c2", "host", "restart", name, "-o", "json")
+            done = await ask(site, "c2", "db", "restart", name, "-o", "json")
             assert done.status == 0, done
             assert [step["leader"] != name for step in done.json["steps"]] == [True] * 3, (
                 "leadership must be transferred first"

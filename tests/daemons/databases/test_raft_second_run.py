@@ -5,15 +5,12 @@ The tests suspend the followers for longer than two election timers while the le
 
 import asyncio
 import contextlib
-import json
 import signal
 from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
 from uuid import uuid4
 
 import pytest
 from tests.controller_bench import CLUSTER, Databases, databases, documents, network, port
-from tests.daemons.hosts.upgrade_schema_support import schema_1_4
 from tests.raft_cluster import RaftDatabase
 from tests.waiting import eventually
 
@@ -35,16 +32,6 @@ SLOW_S = 0.6
 @pytest.fixture(scope="module")
 def dbs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databases]:
     with databases(tmp_path_factory.mktemp("dbs"), election_timer_ms=ELECTION_TIMER_MS) as found:
-        yield found
-
-
-@pytest.fixture
-def old_dbs(tmp_path: Path) -> Iterator[Databases]:
-    """An Ovenbird database with an older schema, which cannot store write IDs."""
-    schema = tmp_path / "old.ovsschema"
-    schema.write_text(json.dumps(schema_1_4()))
-    schemas = {Database.OVENBIRD: schema}
-    with databases(tmp_path, only=(Database.OVENBIRD,), election_timer_ms=ELECTION_TIMER_MS, schemas=schemas) as found:
         yield found
 
 
@@ -95,16 +82,6 @@ async def test_callers_get_the_real_outcome(dbs: Databases) -> None:
             assert [created.revision + 1, created.revision + 2] == [updated.revision, deleted.revision]
         assert store.revision == 7
         assert store.events.counts[APPLY_OUTCOME_RESOLVED] >= 5, "the leader was not slow enough"
-
-
-async def test_callers_get_the_real_outcome_with_an_older_schema(old_dbs: Databases) -> None:
-    async with store_of(old_dbs, "c1") as store:
-        await store.ready(10)
-        async with slow(old_dbs[Database.OVENBIRD]):
-            created = await store.apply(documents(network("blue", "10.0.0.0/24")), timeout_s=30)
-        async with slow(old_dbs[Database.OVENBIRD]):
-            deleted = await store.delete([Key("Network", "blue")], timeout_s=30)
-        assert [outcome.changes[0].action for outcome in (created, deleted)] == ["create", "delete"]
 
 
 async def test_only_one_of_two_concurrent_deletes_succeeds(dbs: Databases) -> None:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from tests.ports import free_port
-from tests.waiting import eventually
 
 from ovenbird.central.databases.listening import Listener, Listening
 from ovenbird.ovsdb import Client
@@ -80,19 +79,3 @@ async def test_restarted_agent_resets_the_previous_timeout(server) -> None:
 def accepts(port: int) -> bool:
     with socket.socket() as client:
         return client.connect_ex(("127.0.0.1", port)) == 0
-
-
-@pytest.mark.parametrize("is_restarted", [False, True])
-async def test_listeners_that_an_older_version_has_closed_are_restored(server, is_restarted) -> None:
-    spec, port, stem = server
-    own, other = [Listener(f"ptcp:{port}:127.0.0.1")], free_port()
-    await daemon.appctl(spec, "ovsdb-server/remove-remote", own[0].target)
-    closed = [str(daemon.find(spec).pid), own[0].target, f"ptcp:{other}:127.0.0.1"]
-    Path(f"{stem}.closed-remotes").write_text("\n".join(closed))
-    await eventually(lambda: not accepts(port) and not accepts(other), within_s=5)
-    if is_restarted:
-        await daemon.stop(spec)
-        await daemon.start(spec)
-    await Listening(spec, stem, own).reopen()
-    await daemon.appctl(spec, "version")  # the server has applied the last change
-    assert (accepts(port), accepts(other)) == (True, not is_restarted)

@@ -9,14 +9,15 @@ from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.client.client import Client
+from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError
 
 
 class OldSite(Site):
     """A site whose hosts start with an older version, loaded from a folder."""
 
-    def __init__(self, directory: Path, code: Path) -> None:
-        super().__init__(directory, cluster_of(3))
+    def __init__(self, directory: Path, code: Path, cluster: Cluster | None = None) -> None:
+        super().__init__(directory, cluster or cluster_of(3))
         self.old = {host.name for host in self.cluster.hosts}
         self._code = code
 
@@ -28,10 +29,10 @@ class OldSite(Site):
         """Declare a network through each host's API, and return the names once all were accepted."""
         names = {host.name: f"{host.name}-{when}" for host in self.cluster.hosts}
         for host, name in names.items():
-            await eventually(partial(self._declare, host, name), within_s=60, every_s=0.2)
+            await eventually(partial(self.declare, host, name), within_s=60, every_s=0.2)
         return set(names.values())
 
-    def _declare(self, host: str, name: str) -> bool:
+    def declare(self, host: str, name: str) -> bool:
         text = f"{{kind: Network, name: {name}, spec: {{cidr: 192.168.1.0/24}}}}"
         asked = {"documents": [{"file": "test", "text": text}], "dry_run": False}
         try:

@@ -278,7 +278,7 @@ def test_web_ui_uses_the_login_token_without_exposing_it(
     received, own = tmp_path / "address", {"XDG_CONFIG_HOME": str(tmp_path), "PATH": os.environ["PATH"]}
     with (
         received.open("wb") as out,
-        subprocess.Popen([*PROGRAM, "--context", "blue", "page"], stdout=out, env=own) as process,
+        subprocess.Popen([*PROGRAM, "--context", "blue", "ui"], stdout=out, env=own) as process,
     ):
         address = urlsplit(eventually_sync(lambda: received.read_text().strip(), within_s=20))
         with contextlib.closing(HTTPConnection("127.0.0.1", address.port or 0, timeout=30)) as near:
@@ -317,7 +317,7 @@ def test_context_follows_a_ca_rotation_and_reports_an_unknown_ca(
 
 
 def test_local_commands_are_refused_with_a_context(workstation: Callable[..., Done]) -> None:
-    for command in (["recover"], ["lab", "up"]):
+    for command in (["db", "recover"], ["lab", "up"]):
         done = workstation("--context", "blue", *command)
         assert (done.status, "acts on the local machine" in done.err) == (2, True), done
     both = workstation("--context", "blue", "--lab", "x", "get")

@@ -15,10 +15,10 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from tests.daemons.hosts.upgrade_support import OldSite, source_of
 from tests.interfaces.central import SCHEMAS, Central, describe
 from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.interfaces.databases.transfer_support import BY_HAND, DECLARED, append, audit, child, ctl, rows
+from tests.samples.stored import SAMPLES, assert_whole
 from tests.waiting import eventually_sync
 
 from ovenbird.central.backups import backups, transfer
@@ -352,28 +352,12 @@ def test_large_restore_that_is_killed_between_its_transactions_is_finished_by_re
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["f4c3802c", "bae94796"])
-def test_backup_of_an_earlier_version_is_restored_with_its_foreign_rows(
-    tier: Central, tmp_path: Path, commit: str
-) -> None:
-    def run(*command: str) -> str:
-        return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout.strip()
-
-    code, file = source_of(commit, tmp_path), tmp_path / "old.tar.gz"
-    site = OldSite(tmp_path / "site", code)
-    try:
-        site.start()
-        declared, layout = asyncio.run(site.declare_everywhere("old")), site.layout("c1")
-        northbound = ("ovn-nbctl", "--no-leader-only", f"--db=unix:{layout.database_run(Database.NB)}.sock")
-        uuid = run(*northbound, "--wait=sb", "create", "Logical_Switch", "name=theirs")
-        where = ("--root", str(layout.root), "--node", "c1")
-        run("env", f"PYTHONPATH={code}", *PROGRAM, "backup", "create", str(file), *where)
-    finally:
-        site.power_cut()
-    restore(tier, file)
-    assert nbctl(tier, "get Logical_Switch theirs _uuid") == uuid
-    found = Client([tier.socket()]).get("/v1/objects", query={"kind": "Network"})["objects"]
-    assert {each["name"] for each in found} == declared
+@pytest.mark.parametrize("file", sorted(SAMPLES.glob("*/backup.tar.gz")), ids=lambda file: file.parent.name)
+def test_backup_of_an_earlier_version_is_restored_with_its_foreign_rows(tmp_path: Path, file: Path) -> None:
+    with cluster(tmp_path) as tier:
+        restore(tier, file)
+        assert nbctl(tier, "get Logical_Switch theirs name") == "theirs"
+        assert_whole(Client([tier.socket()]).get("/v1/objects")["objects"], file.parent)
 
 
 @pytest.mark.long

@@ -53,7 +53,7 @@ def tier(tmp_path_factory) -> Iterator[Central]:
 
 
 def transfer(tier: Central, *words: str | Path) -> Done:
-    return ovenbird(*words, "--root", tier.layout("c1").root, "--node", "c1")
+    return ovenbird("db", *words, "--root", tier.layout("c1").root, "--node", "c1")
 
 
 def query(file: Path, table: str, *columns: str) -> dict[str, list]:

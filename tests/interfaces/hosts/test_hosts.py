@@ -152,7 +152,7 @@ def test_slow_member_is_waited_for_and_never_reported_as_down(tier):
     server.send_signal(signal.SIGSTOP)
     resume = threading.Timer(2, server.send_signal, (signal.SIGCONT,))
     try:
-        refused = why_not(tier, "host", "restart", other)
+        refused = why_not(tier, "db", "restart", other)
         resume.start()
         waited = Client([tier.socket()]).post("/v1/hosts/restart", {"host": other, "dry_run": True}, timeout_s=20)
     finally:
@@ -164,27 +164,27 @@ def test_slow_member_is_waited_for_and_never_reported_as_down(tier):
 
 
 def test_maintenance_that_would_lose_quorum_is_refused(tier):
-    assert "did you mean 'c2'" in why_not(tier, "host", "restart", "c22")
-    assert "g1 is not a central host" in why_not(tier, "move-leader", "g1")
+    assert "did you mean 'c2'" in why_not(tier, "db", "restart", "c22")
+    assert "g1 is not a central host" in why_not(tier, "db", "move-leader", "g1")
     assert "the agent on c2 must perform this operation, but it is not reporting" in why_not(
-        tier, "host", "restart", "c2"
+        tier, "db", "restart", "c2"
     )  # this test runs no agents
-    shown = ovenbird("host", "restart", "c2", "--dry-run", server=tier.socket())
+    shown = ovenbird("db", "restart", "c2", "--dry-run", server=tier.socket())
     assert shown.out.count("3 of 3 members are up, quorum is 2; without c2 2 of 3") == 3
 
     tier.kill("c3", Database.NB)
     refused = eventually_sync(
-        lambda: (why := why_not(tier, "host", "restart", "c2")).startswith("quorum") and why, within_s=10
+        lambda: (why := why_not(tier, "db", "restart", "c2")).startswith("quorum") and why, within_s=10
     )
     assert refused.endswith("without c2 1 of 3; first bring back c3")
-    assert "c3 has no running member of nb" in why_not(tier, "host", "restart", "c3")
-    assert ovenbird("move-leader", "c2", "--dry-run", server=tier.socket()).status == 0
+    assert "c3 has no running member of nb" in why_not(tier, "db", "restart", "c3")
+    assert ovenbird("db", "move-leader", "c2", "--dry-run", server=tier.socket()).status == 0
     tier.kill("c2", Database.NB)
-    eventually_sync(lambda: "no quorum" in why_not(tier, "move-leader", "c1"), within_s=10)
+    eventually_sync(lambda: "no quorum" in why_not(tier, "db", "move-leader", "c1"), within_s=10)
 
 
 def test_the_only_central_host_is_not_restarted(running):
-    assert why_not(running, "host", "restart", "c1").startswith("only_member: c1 is the only member of nb")
+    assert why_not(running, "db", "restart", "c1").startswith("only_member: c1 is the only member of nb")
 
 
 def test_hosts_from_a_cluster_file_cannot_be_replaced_by_command(tier):

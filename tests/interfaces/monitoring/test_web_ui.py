@@ -64,7 +64,7 @@ def planted(tier: Central, api: Client) -> Iterator[None]:
 def address(tier: Central, tmp_path: Path) -> Iterator[str]:
     """Run `ovenbird ui` and yield the URL that it prints."""
     output = tmp_path / "address"
-    command = [*PROGRAM, "--server", f"unix:{tier.socket()}", "page", "--reports", str(tmp_path)]
+    command = [*PROGRAM, "--server", f"unix:{tier.socket()}", "ui", "--reports", str(tmp_path)]
     with output.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL) as process:
         yield eventually_sync(lambda: output.read_text().strip(), within_s=20)
         process.terminate()

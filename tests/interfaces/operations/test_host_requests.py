@@ -1,4 +1,4 @@
-"""Requests to hosts, here for logs: who receives them, also among older agents, and who may answer."""
+"""Requests to hosts, here for logs: who receives them, and who may answer."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
@@ -17,7 +17,7 @@ from ovenbird.agent.tasks.requests import ClusterRequests
 from ovenbird.host.workloads.requests import MarkWatch
 from ovenbird.model.cluster import Database
 from ovenbird.model.records.bundle import MAX_PACKED_CHARS, PATH, LogReport, LogRequest, pack
-from ovenbird.model.records.marks import LOGS_MARK, TABLES_SCHEMA
+from ovenbird.model.records.marks import LOGS_MARK
 from ovenbird.model.records.requests import read_request
 from ovenbird.model.reports.facts import HostFacts, read_facts
 from ovenbird.ovsdb import Client, Replica
@@ -63,7 +63,7 @@ async def agent(new: NewHost, *, central_address: str = "") -> AsyncIterator[Non
         requests = ClusterRequests(new.name, lambda: cluster, None, new.layout, watch, {}, news)
 
         async def gather() -> HostFacts:
-            return requests.add_responses(HostFacts(reads_schema=TABLES_SCHEMA))
+            return requests.add_responses(HostFacts())
 
         tasks = asyncio.create_task(
             first_of(watch.run(), requests.run(), Reporter(host, client, gather, news=news).run())
@@ -106,13 +106,15 @@ async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site,
     assert not any(LOGS_MARK in row.new["marks"] for row in seen if row.table == "Cluster")
 
 
-async def test_older_agent_gets_a_mark_and_answers_in_its_report(site: Site, joined: list[NewHost]) -> None:
+async def test_only_the_host_that_was_asked_may_answer_and_its_report_can_carry_the_logs(
+    site: Site, joined: list[NewHost]
+) -> None:
     old, new, stranger = joined
     old.report()
-    async with agent(new), connect(site) as client, Replica(client, {"Cluster": ("marks",)}) as database:
+    async with agent(new), connect(site) as client, Replica(client, {"Request": ("value",)}) as database:
 
         def request() -> LogRequest | None:
-            texts = [row["marks"].get(LOGS_MARK, "") for row in database.table("Cluster").values()]
+            texts = [row["value"] for row in database.table("Request").values()]
             return read_request(LogRequest, "".join(texts))
 
         collecting = collect(site)

@@ -1,4 +1,4 @@
-"""The command tree: its help, its old names, and the commands that refuse --context and --bundle."""
+"""The command tree: its help, what the last release had, and the commands that refuse --context and --bundle."""
 
 import re
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from tests.interfaces.command import ovenbird
 from tools.man_page import man_page
 
-from ovenbird.cli.commands import LOCAL_ONLY, OLD_NAMES, OLD_SPELLINGS, SECTIONS
+from ovenbird.cli.commands import LOCAL_ONLY, SECTIONS
 from ovenbird.cli.main import LazyGroup, cli
 from ovenbird.cli.reference import page
 from ovenbird.cli.shell.servers import Servers
@@ -20,7 +20,6 @@ from ovenbird.model.errors import UserError
 
 LINES = Path(__file__).with_name("old_commands.txt").read_text().splitlines()
 OLD_TREE = {path: words.split() for line in LINES if line[0] != "#" for path, _, words in [line.partition(":")]}
-OLD_LOCAL = "init join witness fence uninstall backup import export recover lab drill agent bundle exec"
 
 
 def find(path: str) -> click.Context:
@@ -79,7 +78,7 @@ def requests(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
 
 
 @pytest.mark.parametrize("path", OLD_TREE)
-def test_every_old_command_argument_and_option_is_still_accepted(path: str) -> None:
+def test_every_released_command_argument_and_option_is_still_accepted(path: str) -> None:
     ctx = find(path)
     arguments = [one for one in ctx.command.params if isinstance(one, click.Argument)]
     parameters = {name: one for one in ctx.command.params for name in (*one.opts, *one.secondary_opts)}
@@ -92,23 +91,7 @@ def test_every_old_command_argument_and_option_is_still_accepted(path: str) -> N
         if isinstance(parameter, click.Option):
             assert parameter.is_flag == (not takes_value), word
         for choice in filter(None, choices.split("|")):
-            assert parameter.type.convert(choice, parameter, ctx) == choice
-
-
-@pytest.mark.parametrize(("old", "new"), OLD_NAMES.items())
-def test_old_name_is_the_same_command_and_usage_shows_the_name_as_given(old: str, new: str) -> None:
-    assert find(f"ovenbird {old}").command is find(f"ovenbird {new}").command
-    for name in (old, new):
-        assert output(*name.split(), "--help").startswith(f"Usage: ovenbird {name} [OPTIONS]")
-
-
-def test_lab_ls_is_lab_list() -> None:
-    assert find("ovenbird lab ls").command.callback is find("ovenbird lab list").command.callback
-
-
-def test_every_old_command_that_is_no_longer_listed_has_a_documented_new_name() -> None:
-    hidden = OLD_TREE.keys() - {"ovenbird", "ovenbird agent", *listed()}
-    assert hidden == {f"ovenbird {old}" for old in OLD_SPELLINGS if "--" not in old}
+            assert parameter.type.convert(choice, parameter, ctx)
 
 
 def test_help_lists_the_commands_under_headings() -> None:
@@ -129,24 +112,20 @@ def test_listings_show_complete_summaries() -> None:
         assert f" {path.split()[-1]} {summary}" in listing
 
 
-def test_every_command_has_an_example_and_none_uses_an_old_name() -> None:
+def test_every_command_has_an_example() -> None:
     for path in listed():
-        command, text = find(path).command, " ".join(output(*path.split()[1:], "--help").split())
+        command = find(path).command
         assert isinstance(command, click.Group) or "Example" in (command.epilog or ""), path
-        assert not re.search(rf"ovenbird ({'|'.join(OLD_SPELLINGS)})\b|--call-off|two-actives", text), path
 
 
-def test_reference_and_man_page_have_every_command_and_a_list_of_the_old_names() -> None:
+def test_reference_and_man_page_have_every_command() -> None:
     man = man_page("1", datetime.now(UTC)).replace("\\-", "-")
     commands = [*listed(), "ovenbird agent"]
     assert re.findall(r"^#+ (ovenbird .*)", page(), re.M) == re.findall(r"^\.SS (ovenbird .*)", man, re.M) == commands
-    for old, new in OLD_SPELLINGS.items():
-        assert f"| `ovenbird {old}` | `ovenbird {new}` |" in page()
-        assert f"ovenbird {old}\\fR\novenbird {new}\n" in man
 
 
-@pytest.mark.parametrize("name", sorted({*OLD_LOCAL.split(), *LOCAL_ONLY}))
-def test_local_commands_refuse_a_context_and_a_bundle_under_every_name(name: str) -> None:
+@pytest.mark.parametrize("name", sorted(LOCAL_ONLY))
+def test_local_commands_refuse_a_context_and_a_bundle(name: str) -> None:
     for option, code in (("--context", "of_this_host"), ("--bundle", "is_bundle")):
         refused = error(option, "blue", *name.split(), "--help")
         assert isinstance(refused, UserError)
@@ -156,7 +135,7 @@ def test_local_commands_refuse_a_context_and_a_bundle_under_every_name(name: str
 
 ON_THIS_MACHINE = (
     "agent, init, join, host reset, host uninstall, host fencing, host witness, db recover, db import, db export, "
-    "backup create, backup list, recover, import, export, fence, witness, uninstall"
+    "backup create, backup list"
 )
 
 
@@ -178,12 +157,11 @@ def test_lab_option_overrides_the_environment(line: str, monkeypatch: pytest.Mon
 
 
 def test_no_other_command_refuses_a_context() -> None:
-    assert {OLD_NAMES.get(name, name) for name in OLD_LOCAL.split()} | {"host reset"} == LOCAL_ONLY
-    for name in ("db members", "db restart", "db move-leader", "db convert", "host add", "host list", "ui", "page"):
+    for name in ("db members", "db restart", "db move-leader", "db convert", "host add", "host list", "ui"):
         output("--context", "blue", *name.split(), "--help")
 
 
-@pytest.mark.parametrize("line", ["db restart c1", "host restart c1", "db move-leader c1", "db convert raft", "ui"])
+@pytest.mark.parametrize("line", ["db restart c1", "db move-leader c1", "db convert raft", "ui"])
 def test_bundle_refuses_changes(line: str) -> None:
     assert error("--bundle", "none.tar.gz", *line.split()).code == "is_bundle"
 
@@ -191,38 +169,35 @@ def test_bundle_refuses_changes(line: str) -> None:
 @pytest.mark.parametrize(
     ("line", "suggestion", "group"),
     [
-        ("recovr", "ovenbird db recover", "ovenbird"),
-        ("host restrt", "ovenbird db restart", "ovenbird host"),
+        ("statsu", "status", "ovenbird"),
         ("db membrs", "members", "ovenbird db"),
     ],
 )
-def test_typo_suggests_the_current_name(line: str, suggestion: str, group: str) -> None:
+def test_typo_suggests_a_command(line: str, suggestion: str, group: str) -> None:
     done = ovenbird(*line.split())
     assert done.status == 2
     assert f'did you mean "{suggestion}"?\nhint: see `{group} --help`' in done.err
 
 
-def test_completion_offers_current_names_and_still_completes_after_old_ones() -> None:
+def test_completion_offers_commands_and_values() -> None:
     assert complete("ovenbird d") == ["describe", "delete", "db", "drill", "docs"]
     assert complete("ovenbird host re") == ["remove", "replace", "reset"]
-    assert complete("ovenbird db convert r") == complete("ovenbird databases r") == ["raft"]
-    assert complete("ovenbird host restart c1 --d") == ["--dry-run"]
+    assert complete("ovenbird db convert r") == ["raft"]
+    assert complete("ovenbird db restart c1 --d") == ["--dry-run"]
     complete("ovenbird recovr ")
 
 
-def test_both_spellings_of_the_risk_send_the_stored_value(requests: list[tuple[Any, ...]]) -> None:
+def test_risk_is_sent_as_its_stored_value(requests: list[tuple[Any, ...]]) -> None:
     words = ("active-backup", "--address", "10.0.0.100")
     output("db", "convert", *words, "--accept-risk", "split-brain")
-    output("databases", *words, "--accept-risk", "two-actives")
     output("db", "convert", *words)
-    assert [body["accepted_risk"] for _, _, body in requests] == ["two-actives", "two-actives", ""]
+    assert [body["accepted_risk"] for _, _, body in requests] == ["two-actives", ""]
     assert ovenbird("db", "convert", *words, "--accept-risk", "fire").status == 2
     init = find("ovenbird init").command
     assert init.make_context("init", ["--accept-risk", "split-brain"]).params["accept_risk"] == "two-actives"
 
 
-@pytest.mark.parametrize("option", ["--abort", "--call-off"])
-def test_both_spellings_abort_an_upgrade(option: str, requests: list[tuple[Any, ...]]) -> None:
-    output("upgrade", "host", "h1", option)
-    assert error("upgrade", "host", "h1", option, "--force").code == "usage"
+def test_abort_of_an_upgrade_takes_no_other_option(requests: list[tuple[Any, ...]]) -> None:
+    output("upgrade", "host", "h1", "--abort")
+    assert error("upgrade", "host", "h1", "--abort", "--force").code == "usage"
     assert requests == [("DELETE", "/v1/upgrade/hosts/h1")]

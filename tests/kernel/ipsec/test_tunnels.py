@@ -356,16 +356,6 @@ def test_blocked_esp_between_a_gateway_and_a_host_is_named(site: Site) -> None:
         assert "ESP" in ovenbird(site.lab.node("c1"), "status").stdout
 
 
-def test_agent_replaces_a_strongswan_with_the_settings_of_an_earlier_version(site: Site) -> None:
-    compute = site.lab.node("n1")
-    before = charon_pids(compute)
-    compute.path(f"{Layout().charon_run}.conf").write_text("charon-systemd {}")
-    compute.run(["sysctl", "-qw", "net.core.xfrm_acq_expires=86355"]).checked()
-    with uninterrupted(site), new_keys(site):
-        restart_agent(compute)
-    assert (charon_pids(compute) != before, compute.run(ACQUIRE_TIMEOUT).stdout) == (True, "30\n")
-
-
 def test_rekeying_and_restarts_of_agents(site: Site) -> None:
     compute = site.lab.node("n1")
     with uninterrupted(site):

@@ -6,14 +6,13 @@ import pytest
 from tests.lab.access.certificates_support import KEYS
 from tests.lab.hosts.join_support import asked
 from tests.lab.labs import Topology
-from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, warnings, write_mark
+from tests.lab.operations import ended, killed, newest, refusal, remove_dead, warnings
 from tests.waiting import eventually_sync
 
-from ovenbird.pki.ca import CertificateAuthority, pem_blocks
+from ovenbird.pki.ca import pem_blocks
 from ovenbird.pki.certificate_renewal import short_fingerprint
-from ovenbird.pki.key_files import read_cas, write_cas
 from ovenbird_lab.lab.lab import Lab
-from ovenbird_lab.lab.node import Node, start_agent
+from ovenbird_lab.lab.node import Node
 
 pytestmark = [
     pytest.mark.lab,
@@ -24,23 +23,6 @@ pytestmark = [
 
 def trusted(node: Node) -> tuple[str, ...]:
     return tuple(map(short_fingerprint, pem_blocks(node.path(f"{KEYS}/ca.pem").read_text())))
-
-
-@pytest.mark.parametrize("has_key", [True, False])
-def test_rotation_that_an_older_version_began_is_finished_or_rolled_back(lab: Lab, has_key: bool) -> None:
-    first = lab.node("c1")
-    earlier, (old,), new = newest(first)["id"], read_cas(first.path(KEYS)), CertificateAuthority.new(lab.name, "next")
-    names = [short_fingerprint(each.certificate) for each in (old, new)]
-    kill_agent(first)
-    write_mark(first, ":authority", {"at": "c1", "trusted": names, "new": names[1]})
-    if has_key:
-        write_cas(first.path(KEYS), old, new)
-    assert "rotate-ca" in warnings(lab.node("c2"))
-    start_agent(first)
-    operation = ended(first, after=earlier)
-    assert (operation["error"] or {}).get("code") == (None if has_key else "key_lost")
-    assert {trusted(node) for node in lab.nodes.values()} == {(names[has_key],)}
-    assert "rotate-ca" not in warnings(first)
 
 
 def test_rotation_that_was_ended_by_force_is_reported_and_resumed(lab: Lab) -> None:

@@ -2,7 +2,6 @@
 
 import json
 import signal
-import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +12,7 @@ import pytest
 from tests.lab.access.certificates_support import pinging
 from tests.lab.hosts.join_support import asked, ovenbird
 from tests.lab.labs import Topology
-from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead, write_mark
+from tests.lab.operations import ended, kill_agent, killed, newest, refusal, remove_dead
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -137,16 +136,3 @@ cluster = read_cluster_config(Layout()).cluster
 begin(cluster, cluster.host("c1"), Layout())
 print(fingerprint((Layout().keys / "ca.pem").read_text()), end="")
 """
-
-
-@pytest.mark.parametrize("has_mark", [False, True])
-def test_migration_that_an_older_version_began_is_finished(lab: Lab, has_mark: bool) -> None:
-    first = lab.node("c1")
-    kill_agent(first)
-    authority = first.run([sys.executable, "-c", BEGIN_WITHOUT_RECORD]).checked(subject="begin").stdout
-    if has_mark:
-        write_mark(first, ":encryption", {"at": "c1", "address": "10.99.0.1", "authority": authority, "restarted": []})
-    start_agent(first)
-    operation = ended(first)
-    assert (operation["kind"], operation["state"]) == ("encrypt", "done")
-    assert protocols(lab) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 import pytest
 from tests.lab.hosts.join_support import OVENBIRD, asked, ovenbird
 from tests.lab.labs import Topology
-from tests.lab.operations import ended, kill_agent, killed, newest, refusal, warnings, write_mark
+from tests.lab.operations import ended, kill_agent, killed, newest, refusal, warnings
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -94,14 +94,4 @@ def test_conversion_is_aborted_after_its_command_and_its_agent_were_killed(lab: 
         assert refusal(first, "db", "convert", "active-backup", "--address", "10.99.0.201") == "busy"
         Client([first.path("/run/ovenbird/api.sock")]).post(f"/v1/operations/{id_}/abort", {})
     assert ended(first)["state"] == "aborted"
-    assert_whole(first, "raft")
-
-
-def test_conversion_that_an_older_version_began_is_resumed_and_can_be_reversed(lab: Lab) -> None:
-    first = lab.node("c1")
-    mark = {"to": "active-backup", "at": "c1", "hosts": HOSTS, "address": ADDRESS, "accepted_risk": "", "had": {}}
-    write_mark(first, ":databases", mark)
-    eventually_sync(lambda: is_demoted(first, "c3"), within_s=60)
-    eventually_sync(lambda: is_over(first, "raft"), within_s=120, every_s=0.3)
-    assert (newest(first)["state"], newest(first)["by"]) == ("done", "")
     assert_whole(first, "raft")

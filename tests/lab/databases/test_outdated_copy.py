@@ -95,10 +95,21 @@ def logging(lab: Lab, host: str, event: str) -> Iterator[None]:
     eventually_sync(lambda: log.read_text().count(event) > before, within_s=60)
 
 
+def await_current_relay(lab: Lab) -> None:
+    """After an outage, the status can be healthy while the relay still lacks changes, and is not copied."""
+    nbctl(lab, "--wait=sb", "sync")
+    wanted = int(nbctl(lab, "get", "NB_Global", ".", "sb_cfg"))
+    query = ["ovn-sbctl", "--timeout=5", "--no-leader-only", f"--db=unix:{Layout().southbound_relay}.sock"]
+    eventually_sync(
+        lambda: int(lab.node("g1").run([*query, "get", "SB_Global", ".", "nb_cfg"]).stdout or 0) >= wanted, within_s=30
+    )
+
+
 @pytest.fixture(autouse=True)
 def open_ports(lab: Lab) -> Iterator[None]:
     await_healthy(lab)
     eventually_sync(lambda: all(reaches(lab, host) for host in PORTS), within_s=30)
+    await_current_relay(lab)
     yield
     heal(lab)
     lab.up()

@@ -53,7 +53,7 @@ def test_traffic_continues_and_the_network_can_be_changed_again(lab: Lab) -> Non
 
         def recovered() -> list[str]:
             words = ["--without", "c2", "--without", "c3", "-o", "json"]
-            result = json.loads(first.run([OVENBIRD, "recover", *words], timeout_s=90).stdout)
+            result = json.loads(first.run([OVENBIRD, "db", "recover", *words], timeout_s=90).stdout)
             return result.get("recovered", [])
 
         assert eventually_sync(recovered, within_s=30) == ["nb", "sb", "ovenbird"]

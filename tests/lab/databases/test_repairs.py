@@ -8,7 +8,7 @@ from tests.lab.labs import CENTRALS_ONLY, await_healthy, or_skip
 from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually_sync, stays_true
 
-from ovenbird_lab.lab.faults import DiskStall, Kill, Partition
+from ovenbird_lab.lab.faults import DiskStall, Partition
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.faults.network import SwitchOutage
 
@@ -44,21 +44,6 @@ def test_member_in_a_long_partition_is_not_restarted(lab):
     await_healthy(lab)
     if HAS_PRE_VOTE:
         assert raft_status(node, "nb").term == term, "its return has caused an election"
-
-
-def test_upgraded_agent_opens_the_listeners_that_an_older_one_had_closed(lab):
-    await_healthy(lab)
-    node, control = lab.node("c2"), "ovs-appctl -t /run/ovn/ovnsb_db.ctl ovsdb-server"
-    agent = Kill(lab=lab, node="c2", daemon="agent")
-    agent.inject()
-    before = shell(node, f"{control}/list-remotes").split()
-    closed = [remote for remote in before if not remote.startswith("punix:")]
-    for remote in closed:
-        shell(node, f"{control}/remove-remote {remote}")
-    node.path("/run/ovn/ovnsb_db.closed-remotes").write_text("\n".join([str(node.daemon("sb").pid), *closed]))
-    agent.heal()
-    eventually_sync(lambda: set(shell(node, f"{control}/list-remotes").split()) == set(before), within_s=30)
-    await_healthy(lab)
 
 
 def test_members_restart_after_a_comment_that_is_not_utf8(lab):

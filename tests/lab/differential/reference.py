@@ -374,6 +374,8 @@ class Reference:
             yield _to_router(packet)
         else:
             yield Outcome(reason="no_listener")
+            if any(self._is_forged(packet, router) for router in self.routers):  # a router may answer for the address
+                yield Outcome(reason="forged_source")
 
     def _balancer(self, packet: Packet, router: str = "") -> Spec | None:
         for spec in self.balancers:

@@ -45,7 +45,7 @@ def site(objects: Objects, *, net1: Spec | None = None, net2: Spec | None = None
 ECMP_TO_ROUTER = (
     site(
         {
-            ("Router", "r1"): router(1, "active-active", external={"snat6": True}, gateways={"failover": "controller"}),
+            ("Router", "r1"): router(1, "active-active", external={"snat6": True}),
             ("Router", "r2"): router(2, "gateway-router", external={"snat6": True}),
             ("FloatingIP", "fip1"): {"port": "p3"},
         },

@@ -158,7 +158,8 @@ def is_recirculation_limit(bench: Bench, wire: Wire, model: Reference, seen: See
     if seen.packet.sender == OUTSIDE or not any(within(seen.packet.target, each) for each in EXTERNAL_PREFIXES):
         return False
     modes = {spec["gateways"]["mode"] for spec in model.routers.values() if "gateways" in spec}
-    is_long = modes & set(PINNED) or model.site.guests[seen.packet.sender].host == "g1"
+    ends = {seen.packet.sender, *(each.receiver for each in model.outcomes(seen.packet))} & model.site.guests.keys()
+    is_long = modes & set(PINNED) or any(model.site.guests[name].host == "g1" for name in ends)
     if seen.is_answered or not is_long:
         return False
     before = bench.recirculation_drops()

@@ -416,7 +416,7 @@ def recover_first_host(lab: Lab) -> None:
         lab.power_off(name)
 
     def recovered() -> list[str]:
-        done = ovenbird(lab.node("c1"), "recover", "--without", "c2", "--without", "c3", "-o", "json")
+        done = ovenbird(lab.node("c1"), "db", "recover", "--without", "c2", "--without", "c3", "-o", "json")
         return json.loads(done.stdout).get("recovered", [])
 
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]

@@ -1,4 +1,4 @@
-"""A cluster that stores all marks in `Cluster.marks` is upgraded host by host, and one host is downgraded again."""
+"""A cluster of the last release is upgraded host by host, and keeps its clients, operations and removed hosts."""
 
 import json
 import shutil
@@ -12,15 +12,17 @@ from tests.lab.access.clients_support import certify, writes
 from tests.lab.hosts.join_support import asked, ovenbird
 from tests.lab.hosts.upgrade_support import install
 from tests.lab.labs import Topology
+from tests.releases import LAST_RELEASE
 from tests.waiting import eventually_sync
 
+from ovenbird.model.cluster import Database
+from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.destructive]
 
-SCHEMA_1_8 = "bae94796"
 NODES = """
 nodes:
   - {name: c1, roles: [central]}
@@ -69,8 +71,8 @@ def remove(central: Node, host: Node) -> None:
 
 
 @pytest.mark.topology(Topology.of(NODES, agents=False))
-def test_rolling_upgrade_moves_the_marks_and_every_version_finds_its_own(lab: Lab, tmp_path: Path) -> None:
-    old = Path("/run") / source_of(SCHEMA_1_8, tmp_path).name
+def test_rolling_upgrade_keeps_the_marks(lab: Lab, tmp_path: Path) -> None:
+    old = Path("/run") / source_of(LAST_RELEASE, tmp_path).name
     for node in lab.nodes.values():
         shutil.copytree(tmp_path / old.name, node.path(str(old)))
     c1, c2, c3, n1, n2, n3 = lab.nodes.values()
@@ -78,22 +80,21 @@ def test_rolling_upgrade_moves_the_marks_and_every_version_finds_its_own(lab: La
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(lab_node, "environment", lambda: environment)
         lab.start_cluster()
-        assert asked(c1, "upgrade", "status")["schemas"]["ovenbird"] == "1.8.0"
+        assert asked(c1, "upgrade", "status")["schemas"]["ovenbird"] == "1.9.0"
         remote = certify(c1, n1, "add", "cms", "--from", n1.address)
         wait(lambda: ovenbird(c1, "cert", "renew", "n1").ok)
         remove(c1, n3)
-    wait(lambda: any(json.loads(text)["signatures"] for key, text in in_map(c1).items() if key.startswith(":left:")))
-    before, operations = lasting(in_map(c1)), asked(c1, "operation", "list")["operations"]
-    assert (len(before), in_rows(c1)) == (6, {})
+    wait(lambda: any(json.loads(text)["signatures"] for key, text in in_rows(c1).items() if key.startswith(":left:")))
+    before, operations = lasting(in_rows(c1)), asked(c1, "operation", "list")["operations"]
+    assert len(before) == 6
 
-    install(n1, None)  # a newer agent with older central hosts
+    install(n1)  # a newer agent with older central hosts
     wait(lambda: ovenbird(c1, "cert", "renew", "n1").ok)
     for central in (c1, c2, c3):
-        assert in_rows(c1) == {}, "an older central host still reads the map"
-        install(central, None)
+        install(central)
         declare_everywhere(lab, f"after-{central.name}")
-    wait(lambda: set(in_map(c1)) == {":removed"})  # which n2 reads
-    assert lasting(in_rows(c1)) == before
+    wait(lambda: asked(c1, "upgrade", "status")["schemas"]["ovenbird"] == packaged_version(Database.OVENBIRD))
+    assert wait(lambda: lasting(in_rows(c1))) == before
     assert [each["id"] for each in asked(c2, "operation", "list")["operations"]] == [each["id"] for each in operations]
 
     for host in ("n1", "n2"):
@@ -104,12 +105,6 @@ def test_rolling_upgrade_moves_the_marks_and_every_version_finds_its_own(lab: La
         assert "cms" in central.path("/var/lib/ovenbird/clients.json").read_text()
     assert writes(n1, remote, "upgraded")
 
-    install(c3, old)
-    wait(lambda: lasting(in_map(c1)) == before and in_rows(c1) == {})
-    declare_everywhere(lab, "downgraded")
-    assert [each["name"] for each in asked(c3, "client", "list")["clients"]] == ["cms"]
-    install(c3, None)
-    wait(lambda: in_map(c1) == {} and lasting(in_rows(c1)) == before)
     wait(lambda: ovenbird(c1, "status").ok)
     remove(c1, n1)
     assert in_map(c1) == {}

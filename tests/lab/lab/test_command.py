@@ -217,7 +217,7 @@ def test_global_lab_option_selects_the_lab() -> None:
         state.path.write_text(json.dumps({**data, "spec": {**data["spec"], "gizmos": 3}}))
         labs = {one["name"]: one for one in json.loads(run("lab", "list", "-o", "json"))["labs"]}
         assert labs[name] == {"name": name, "nodes": None, "up": None}
-        assert "created by a newer version of Ovenbird" in run("lab", "ls")
-        assert run("lab", "destroy", name) == f"lab {name} was removed\n"
+        assert "created by a newer version of Ovenbird" in run("lab", "list")
+        assert run("lab", "down", name) == f"lab {name} was removed\n"
     finally:
         remove(name)

@@ -1,27 +1,20 @@
 """A cluster of the previous version is upgraded, and changes to a tunnel network, host by host under traffic."""
 
-import shutil
-from pathlib import Path
-
 import pytest
-from tests.daemons.hosts.upgrade_support import source_of
 from tests.lab.cluster.site import ADDRESS, SMALL, SMALL_LAB_FILE, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.hosts.join_support import ovenbird
-from tests.lab.hosts.upgrade_support import install
-from tests.lab.labs import Topology, await_healthy
+from tests.lab.labs import Topology
 from tests.lab.site.layout import host_with, outage_below
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import tunnel_bridge
 from ovenbird_lab.drill.report.environment import KERNEL_MODULE
-from ovenbird_lab.lab import node as lab_node
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.faults import Stop
 from ovenbird_lab.lab.lab import Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1400), pytest.mark.destructive]
-PREVIOUS = "0a3c4845"
 NEW_SESSIONS_MS = 6000
 """The host's BFD sessions start again. With the userspace datapath, its agent first has to restart."""
 
@@ -60,34 +53,6 @@ def test_hosts_change_to_the_tunnel_network_one_by_one_and_back(lab: Lab) -> Non
         site.settled()
     assert seen.lines == []
     change_endpoint(site, "n1", "")
-
-
-@pytest.mark.topology(Topology.of(SMALL_LAB_FILE.replace("[gateway]", "[central, gateway]"), agents=False))
-def test_rolling_upgrade_keeps_traffic_and_must_end_before_the_change(lab: Lab, tmp_path: Path) -> None:
-    site, old = Site(lab), Path("/run") / source_of(PREVIOUS, tmp_path).name
-    for node in lab.nodes.values():
-        shutil.copytree(tmp_path / old.name, node.path(str(old)))
-    environment = {**lab_node.environment(), "PYTHONPATH": str(old)}
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lab_node, "environment", lambda: environment)
-        lab.start_cluster()
-    await_healthy(lab)
-    SMALL.prepare(lab)
-    addresses, declared = add_tunnel_network(lab), site.cli("get", "-o", "yaml").out
-    with outage_below(site, site.outage_limit_ms(), moves=True):
-        for name in ("n1", "c1", "g1", "g2", "n2"):
-            if name == "n2":
-                refused = site.cli("apply", "-f", "-", given=host_with(site, "n1", tunnel_address=addresses["n1"]))
-                assert "newer version of Ovenbird on n2" in refused.err
-            install(lab.node(name), None)
-            eventually_sync(lambda name=name: site.facts(name).get("reads_tunnel_address"), within_s=60)
-            site.settled()
-    assert site.cli("get", "-o", "yaml").out == declared
-    change_endpoint(site, "n1", addresses["n1"])
-    shell(lab.node("n2"), f"ovs-ofctl mod-port {tunnel_bridge('eth3')} eth3 no-receive")  # created by a running agent
-    eventually_sync(
-        lambda: "NO_RECV" not in shell(lab.node("n2"), f"ovs-ofctl show {tunnel_bridge('eth3')}"), within_s=20
-    )
 
 
 @pytest.mark.skipif(KERNEL_MODULE.exists(), reason="only the userspace datapath needs a bridge for its tunnels")

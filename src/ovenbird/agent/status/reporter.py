@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 from types import MappingProxyType
 
 from ovenbird.model.cluster import Host
@@ -20,6 +19,7 @@ from ovenbird.model.reports.facts import NO_FACTS, HostFacts
 from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S, HELD, REPLY_S, lock_name
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.objects.rows import row_uuid
+from ovenbird.process.procfs import boot_id
 from ovenbird.process.task_health import task_health
 from ovenbird.process.waiting import wait_event
 
@@ -36,7 +36,6 @@ STARTUP_POLL_S = 0.25
 STARTUP_S = 30.0
 MIN_INTERVAL_S = 0.1
 """Minimum time between two polls. It batches simultaneous changes without delaying a single one."""
-BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 _log = logging.getLogger(__name__)
 
@@ -64,7 +63,7 @@ class Reporter:
         self._heartbeat_s = 0
         self._refusals = 0
         """Consecutive refused writes."""
-        self._boot_id = BOOT_ID.read_text(encoding="ascii").strip()
+        self._boot_id = boot_id()
         self._latest = 0.0, NO_FACTS
         self._gathering_since_s = math.inf
 

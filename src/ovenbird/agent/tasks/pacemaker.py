@@ -78,7 +78,7 @@ async def _wait_for_new_hosts(site: Site, host: Host, nodes: Callable[[], Iterab
 
 
 def _is_ready(node: NodeRecord) -> bool:
-    """Whether a central host reports that it runs Corosync. An older agent does not say, and is not waited for."""
+    """Whether a central host reports that it runs Corosync."""
     return bool(node.facts.databases) and node.facts.corosync != PENDING and is_reporting(node.age_s(time.time()))
 
 

@@ -7,7 +7,7 @@ from typing import Annotated
 from pydantic import Field
 from starlette.requests import Request
 
-from ovenbird.api.access.users import READ_S, READY_S, check_schema_supported
+from ovenbird.api.access.users import READ_S, READY_S
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.http.replies import Body, Empty
 from ovenbird.controller.service import ControllerService
@@ -176,7 +176,6 @@ class ClientHandlers:
 
     async def _ready(self) -> None:
         await self._service.store.ready(READY_S)
-        check_schema_supported(self._service)
 
     def _json(self, name: str) -> Client:
         client, site = self._clients.get(name), client_site(self._service)

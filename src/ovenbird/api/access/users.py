@@ -140,18 +140,6 @@ class AccessHandlers:
 
     async def _ready(self) -> None:
         await self._store.ready(READY_S)
-        check_schema_supported(self._service)
-
-
-def check_schema_supported(service: ControllerService) -> None:
-    """Raise Refused if the database schema is too old to store users and events."""
-    if not service.store.keeps_access:
-        raise Refused(
-            "the schema of this cluster's Ovenbird database is too old to store users and events",
-            code="older_database",
-            subject=service.cluster.name,
-            hint=("until it has schema 1.7.0, run commands on a central host and look for changes in the agents' logs"),
-        )
 
 
 def access_calls(service: ControllerService) -> list[Call]:

@@ -34,7 +34,7 @@ from ovenbird.plan.diagnosis.datapath_limits import (
 )
 from ovenbird.plan.diagnosis.foreign_routers import foreign_router_findings
 from ovenbird.plan.diagnosis.ovn_settings import ovn_setting_findings
-from ovenbird.plan.diagnosis.replication import conversion_findings, replication_findings
+from ovenbird.plan.diagnosis.replication import replication_findings
 from ovenbird.plan.diagnosis.topology import (
     ChassisView,
     GatewayPort,
@@ -102,7 +102,6 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     kernel = {node.name for node in service.store.nodes() if node.facts.datapath == Datapath.SYSTEM.value}
     limits = (
         *replication_findings(service.cluster, kernel),
-        *conversion_findings(site.view),
         *_release_findings(service),
         *ovn_setting_findings({node.name: node.facts for node in service.store.nodes()}, _nb_options(service)),
         *yield_findings(central_dependencies(service.cluster, service.gateways.ports, running)),

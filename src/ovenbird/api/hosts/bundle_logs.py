@@ -1,7 +1,7 @@
 """Collects the log tails of other hosts for `ovenbird bundle`. Hosts send them on request.
 
-A host posts its logs to the central host that asked, which keeps them out of the replicated database. Older agents, and
-hosts without certificates of the cluster's own CA, put them into their host report.
+A host posts its logs to the central host that asked, which keeps them out of the replicated database. Hosts
+without certificates of the cluster's own CA, put them into their host report.
 """
 
 from itertools import batched

@@ -52,8 +52,8 @@ class History:
     async def rollback(self, request: Request, body: Rollback) -> RolledBack:
         """Return the network objects to their state at a revision, as one new revision.
 
-        The error code is `not_found` for a revision that does not exist yet, and `revision_too_old`,
-        `revision_too_large` or `older_database` if the history does not reach back to it: see
+        The error code is `not_found` for a revision that does not exist yet, and `revision_too_old` or
+        `revision_too_large` if the history does not reach back to it: see
         `ovenbird docs rollback#limits-of-the-history`.
         """
         for _ in range(RETRIES):
@@ -83,19 +83,12 @@ class History:
         return {**found, "from_revision": current}
 
     async def _catch_up(self, revision: int) -> None:
-        """Wait for the latest state. Raises an error if it has no history, or has not reached the revision."""
+        """Wait for the latest state. Raises an error if it has not reached the revision."""
         await self._store.ready(READY_S)
         try:
             await self._store.catch_up(timeout_s=READY_S)
         except OvsdbError as error:
             raise _unavailable(error) from error
-        if not self._store.keeps_history:
-            raise Refused(
-                "the schema of this cluster's Ovenbird database is too old to store the history of revisions",
-                code="older_database",
-                subject=self._service.cluster.name,
-                hint=f"it gets schema 1.8.0 once all central hosts are upgraded; until then, {history.BACKUP_HINT}",
-            )
         if revision > self._store.revision:
             message = f"revision {revision} does not exist; the current revision is {self._store.revision}"
             raise UserError(message, code=NOT_FOUND, hint="`ovenbird events` lists the revisions")

@@ -87,9 +87,6 @@ def running_request(store: Store, kind: RequestKind) -> HostRequest | None:
 
 
 def _propose_request(store: Store, kind: RequestKind, order: HostRequest, hosts: Collection[str]) -> Proposal[None]:
-    if not store.state.keeps_marks:
-        message = "the schema of this cluster's Ovenbird database is too old to store requests to hosts"
-        raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
     running = running_request(store, kind)
     if running is not None and running.id != order.id:
         raise Refused(kind.busy_message, code="busy", hint="try again in a moment")
@@ -105,5 +102,5 @@ def _propose_withdrawal(store: Store, kind: RequestKind, order: HostRequest) -> 
 def _propose(store: Store, key: str, text: str, hosts: Collection[str], comment: str) -> Proposal[None]:
     txn = Transaction(comment)
     require_same_request(txn, store.state, key)
-    set_request(txn, store.state, key, text, hosts)
+    set_request(txn, key, text, hosts)
     return Proposal(None, txn, lambda: request_text(store.state, key) == text)

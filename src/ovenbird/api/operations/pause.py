@@ -97,9 +97,6 @@ def pause_calls(service: ControllerService) -> list[Call]:
         if not 0 < for_s <= MAX_DURATION_S:
             raise UserError(f"a pause must last between 1 and {MAX_DURATION_S} seconds", code="too_long")
         await store.ready(READY_S)
-        if store.state.cluster is None or store.state.cluster.marks is None:
-            message = "the schema of this cluster's Ovenbird database is too old to store a pause"
-            raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
         by, now_s = current_requester.get(), int(time.time())
         wanted = Pause(by=by.name if by else "", reason=reason, since_s=now_s, until_s=now_s + for_s)
         await store.write(

@@ -34,7 +34,7 @@ async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Co
 
 
 async def _contact(host: Host, context: ssl.SSLContext | None) -> Contact:
-    """Return the most informative result. Without quorum, an older version listens only on its database ports."""
+    """Return the most informative result. A host whose agent is stopped listens only on its database ports."""
     ports = JOIN_PORT, Database.OVENBIRD.client_port
     agent, database = await asyncio.gather(*(_connect(host.address, port, context) for port in ports))
     if not host.is_central:

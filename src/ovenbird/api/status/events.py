@@ -17,7 +17,6 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from ovenbird.api.access.users import check_schema_supported
 from ovenbird.api.http.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.http.replies import Query
@@ -113,7 +112,7 @@ class EventCalls:
 
         It works from the local replica while the database is unreachable. See `ovenbird docs events`.
         """
-        await self._check_schema_supported()
+        await self._await_state()
         return {"events": [event_json(each) for each in reversed(self.since(query.since_ms))]}
 
     def since(self, at_ms: int) -> list[EventRecord]:
@@ -129,7 +128,7 @@ class EventCalls:
         """
         last = request.headers.get("Last-Event-ID") or query.after
         await self._store.ready(READY_S)  # a partitioned host would send nothing; let the client try another
-        await self._check_schema_supported()
+        await self._await_state()
         reader: asyncio.Queue[EventRecord] = asyncio.Queue(MAX_BACKLOG)
         self._readers.add(reader)  # a queue that is never read is dropped when it fills up
         missed: Iterable[EventRecord] = ()
@@ -174,10 +173,9 @@ class EventCalls:
             user is not None and self._store.state.access.get(caller.name) == user and user.expires_s > time.time()
         )
 
-    async def _check_schema_supported(self) -> None:
+    async def _await_state(self) -> None:
         if self._store.state.cluster is None:
             await self._store.ready(READY_S)
-        check_schema_supported(self._service)
 
     # Refused requests.
 

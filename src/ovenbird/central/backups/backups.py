@@ -30,8 +30,9 @@ from ovenbird.model.objects.kinds import Host
 from ovenbird.model.records.clients import DatabaseClient, read_clients
 from ovenbird.model.records.identity import as_uuid
 from ovenbird.model.records.marks import TABLE as RECORDS
-from ovenbird.model.records.marks import UUID_MARK, all_marks, reads_tables
+from ovenbird.model.records.marks import UUID_MARK, all_marks
 from ovenbird.model.untrusted_json import read_object
+from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.backups.retention import is_backup_due
 from ovenbird.plan.backups.sb_seed import SEEDED_COLUMNS
@@ -339,7 +340,7 @@ async def _read_marks(file: Path) -> dict[str, str]:
     """Return all marks in a copy of the Ovenbird database, including those in the table `Record`."""
     _, in_map = await _read_cluster_row(file)
     version = await run("ovsdb-tool", "db-version", str(file), timeout_s=TOOL_S)
-    rows = await _select(file, RECORDS, ("key", "value")) if reads_tables(version.strip()) else []
+    rows = await _select(file, RECORDS, ("key", "value")) if not is_older(version.strip(), "1.9.0") else []
     return all_marks([{"marks": in_map}], [{"key": str(row["key"]), "value": str(row["value"])} for row in rows])
 
 

@@ -81,8 +81,6 @@ class Listening:
         self.for_clients: tuple[Listener, ...] = ()
         self._silence_ms = max(MIN_INACTIVITY_MS, 2 * min_probe_ms)
         self._last: tuple[daemon.Running, int, tuple[Listener, ...]] | None = None
-        self._closed_file = Path(f"{stem}.closed-remotes")
-        """The server's pid and the remotes that an older version has removed from it during a partition."""
         self.trouble = ""
         """The error that kept the listeners from being configured, or ""."""
 
@@ -132,33 +130,12 @@ class Listening:
                 _log.info(SILENCE_CHANGED, extra={"server": self._server.name, "silence_ms": silence_ms})
         self._last = running, silence_ms, wanted
 
-    async def reopen(self) -> None:
-        """Restore the listeners that an older version has left closed. Raises `OvsdbError` or `OSError`."""
-        # The database gives the listeners their roles, so it is added first.
-        for remote in sorted(self._closed_remotes(), key=lambda one: one != REMOTES):
-            await daemon.appctl(self._server, "ovsdb-server/add-remote", remote)
-        self._closed_file.unlink(missing_ok=True)
-
-    def _closed_remotes(self) -> list[str]:
-        if not self._closed_file.exists() or (running := daemon.find(self._server)) is None:
-            return []
-        pid, *remotes = self._closed_file.read_text().split("\n")
-        return remotes if pid == str(running.pid) else []
-
     async def _network_remotes(self) -> list[str]:
         remotes = (await daemon.appctl(self._server, "ovsdb-server/list-remotes")).split()
         return [remote for remote in remotes if not remote.startswith("punix:")]
 
     async def _has_database(self) -> bool:
-        """Whether the server has the listener database. One with an older schema, which has no roles, is removed."""
-        if NAME not in (await daemon.appctl(self._server, "ovsdb-server/list-dbs")).split():
-            return False
-        words = ("get-schema-version", f"unix:{self._stem}.sock", NAME)
-        if (await run("ovsdb-client", *words, timeout_s=DEADLINE_S)).strip() == _schema_version():
-            return True
-        await daemon.appctl(self._server, "ovsdb-server/remove-remote", REMOTES)
-        await daemon.appctl(self._server, "ovsdb-server/remove-db", NAME)
-        return False
+        return NAME in (await daemon.appctl(self._server, "ovsdb-server/list-dbs")).split()
 
     def _listener_transaction(self, version: str) -> str:
         """Return the transaction that replaces all listeners, for a server of this version."""
@@ -197,10 +174,6 @@ def _dscp(version: str, listener: Listener) -> str:
     found = _VERSION.search(version)
     there = listener_dscp(found[0] if found else "")
     return str(ANOTHER_DSCP[there] if listener.role else there)
-
-
-def _schema_version() -> str:
-    return str(json.loads(SCHEMA.read_text())["version"])
 
 
 def _check(answers: str) -> None:

@@ -138,17 +138,10 @@ class CentralTier:
             if permission.exists() and all(self._layout.database_file(database).exists() for database in Database):
                 move_into_place(permission, permission.with_name("bootstrap.done"))
                 _log.info(PERMISSION_USED, extra={"file": str(permission)})
-            await self._reopen_listeners()
             await self._maintain_clients()
             begins = permission.exists() or not all(member.ready.is_set() for member in self.members.values())
             await wait_event(self.port_filter.clients_changed, BUSY_POLL_S if begins else IDLE_POLL_S)
             self.port_filter.clients_changed.clear()
-
-    async def _reopen_listeners(self) -> None:
-        """Restore the listeners of a host that was upgraded during a partition, in which older versions closed them."""
-        for member in self.members.values():
-            with suppress(OvsdbError, OSError):  # the next check retries
-                await member.listening.reopen()
 
     async def _maintain_clients(self) -> None:
         """Reset ovn-northd's state for recreated databases, and scale inactivity probes with the election timers."""

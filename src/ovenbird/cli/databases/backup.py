@@ -262,7 +262,6 @@ def make_first_backup(cluster: Cluster, host: str, layout: Layout) -> None:
 
 
 def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
-
     layout = Layout(root)
     cluster, host = local_central(layout, node)
     return Backups(cluster.name, host.name, layout)
@@ -279,7 +278,6 @@ def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
 
 
 def _as_json(about: BackupMetadata) -> dict[str, Any]:
-
     return asdict(about)
 
 

@@ -46,13 +46,12 @@ def _post(client: Client, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
 
 
 STORED = "two-actives"
-"""The name of the risk in the API and in the cluster configuration. The option accepts it too."""
+"""The name of the risk in the API and in the cluster configuration."""
 
 
-class _Risk(click.Choice):  # type: ignore[type-arg]  # generic only in newer versions of click
+class _Risk(click.Choice[str]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        if value != STORED:
-            super().convert(value, param, ctx)
+        super().convert(value, param, ctx)
         return STORED
 
 

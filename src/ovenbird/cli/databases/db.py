@@ -11,7 +11,7 @@ from ovenbird.cli.databases.losses import acknowledge, lost
 from ovenbird.cli.databases.recovery import recover
 from ovenbird.cli.databases.transfer import export, import_
 from ovenbird.cli.shell.completion import complete_kind
-from ovenbird.cli.shell.groups import AliasGroup, check_global_options, example_list
+from ovenbird.cli.shell.groups import SuggestingGroup, check_global_options, example_list
 from ovenbird.cli.shell.operations import run_operation
 from ovenbird.cli.shell.options import WORD
 from ovenbird.cli.shell.output import emit, label, output_option, table
@@ -19,7 +19,7 @@ from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 
 
-@click.group(cls=AliasGroup)
+@click.group(cls=SuggestingGroup)
 @click.pass_context
 def db(ctx: click.Context) -> None:
     """Inspect, maintain, convert and recover the databases.

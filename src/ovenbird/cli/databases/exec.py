@@ -6,15 +6,15 @@ from pathlib import Path
 
 import click
 
+from ovenbird.cli.shell import labs
 from ovenbird.cli.shell.groups import example_list
-from ovenbird.cli.shell.servers import Servers, lab_central
+from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 lazy from ovenbird.agent.cluster_config import read_cluster_config
 lazy from ovenbird.agent.identity import find_host, node_name
 lazy from ovenbird.model.cluster import Database
 lazy from ovenbird.model.layout import Layout
 lazy from ovenbird.process.system.keys import command_options
-lazy from ovenbird_lab.lab.node import ovenbird_command
 
 TOOLS = {"ovn-nbctl": "NB", "ovn-sbctl": "SB"}
 
@@ -37,7 +37,7 @@ def exec_(servers: Servers, tool: str, arguments: tuple[str, ...], root: Path, n
     lab's first running central node.
     """
     if servers.lab:
-        lab_central(servers.lab).exec([*ovenbird_command(), "db", "exec", tool, *arguments])
+        labs.central(servers.lab).exec(labs.command("db", "exec", tool, *arguments))
 
     layout = Layout(root)
     cluster = read_cluster_config(layout).cluster

@@ -52,7 +52,6 @@ def acknowledge(servers: Servers, loss: str, output: str) -> None:
 
 
 def _read(loss: str, root: Path) -> dict[str, Any]:
-
     directory = Layout(root).archive_records
     try:
         record = read_archive_record(directory / f"{loss}.json") if loss.isalnum() else None

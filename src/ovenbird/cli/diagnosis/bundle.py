@@ -14,8 +14,9 @@ lazy import shutil
 
 import click
 
+from ovenbird.cli.shell import labs
 from ovenbird.cli.shell.output import emit, output_option, say
-from ovenbird.cli.shell.servers import Servers, lab_central
+from ovenbird.cli.shell.servers import Servers
 from ovenbird.process.atomic_file import move_into_place
 lazy from ovenbird import __version__
 lazy from ovenbird.agent.identity import node_name
@@ -24,7 +25,6 @@ lazy from ovenbird.model.errors import UserError
 lazy from ovenbird.model.layout import Layout
 lazy from ovenbird.model.redaction import redacted, secrets_in
 lazy from ovenbird.process.system.keys import local_secrets
-lazy from ovenbird_lab.lab.node import Node, ovenbird_command
 
 FORMAT = 1
 NODE_TIMEOUT_S = 900.0
@@ -49,7 +49,7 @@ def bundle(servers: Servers, file: Path | None, root: Path, output: str) -> None
     """
     if os.geteuid() != 0:
         raise UserError("reading all logs requires root", code="not_root", hint="sudo ovenbird bundle")
-    layout, node = Layout(root), lab_central(servers.lab) if servers.lab else None
+    layout, node = Layout(root), labs.central(servers.lab) if servers.lab else None
     host = node.name if node else node_name(layout)
     name = f"ovenbird-{host}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     target = (file or Path(f"{name}.tar.gz")).absolute()
@@ -64,12 +64,12 @@ def bundle(servers: Servers, file: Path | None, root: Path, output: str) -> None
     )
 
 
-def _fetch(node: Node, target: Path) -> dict[str, Any]:
+def _fetch(node: labs.LabNode, target: Path) -> dict[str, Any]:
     """Have a lab's node write the bundle, copy it out of the node's own file system, and return its manifest."""
     inside = f"/tmp/bundle-{os.getpid()}.tar.gz"
     made = node.path(inside)
     try:
-        done = node.run([*ovenbird_command(), "bundle", inside, "-o", "json"], timeout_s=NODE_TIMEOUT_S)
+        done = node.run(labs.command("bundle", inside, "-o", "json"), timeout_s=NODE_TIMEOUT_S)
         manifest: dict[str, Any] = json.loads(done.checked(subject=node.name).stdout)
         with _private_file(target) as temporary:
             shutil.copyfile(made, temporary)

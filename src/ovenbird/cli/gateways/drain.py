@@ -11,7 +11,6 @@ from ovenbird.process.waiting import attempts
 
 POLL_S = 0.3
 _SEE = "see `ovenbird docs gateway-maintenance#what-stays-on-a-drained-gateway`"
-_OLD_SERVER = "the central host runs an older version of Ovenbird, which does not check that"
 
 
 def settled_verdict(client: Client, node: str, deadline_s: float) -> dict[str, Any]:
@@ -30,11 +29,6 @@ def settled_verdict(client: Client, node: str, deadline_s: float) -> dict[str, A
 
 def verdict_lines(node: str, answer: Mapping[str, Any], *, dry_run: bool) -> Iterator[str]:
     """Yield the verdict, and one line for each reason against it."""
-    if "dependents" not in answer:
-        yield f"warning: it is unknown whether {node} is safe to switch off: {_OLD_SERVER}"
-        if staying := sorted({one["name"] for one in answer.get("foreign_routers", ())}):
-            yield f"warning: routers that other systems created are still active on {node}: {first_few(staying)}"
-        return
     found = [each for each in answer["dependents"] if not (dry_run and each["moving"])]
     if not found:
         yield _verdict(node, answer, dry_run=dry_run)

@@ -17,7 +17,6 @@ lazy from ovenbird.agent.runtime import CoalescingLoop, StopSignals, run_with_wa
 lazy from ovenbird.model.layout import Layout
 lazy from ovenbird.process.daemons import cpu_priority
 lazy from ovenbird.process.daemons.pidfd import require_pidfd
-lazy from ovenbird.process.system.keys import restrict_old_files
 
 UMASK = 0o022
 """Only root may write to the files of the agent and its daemons, whatever umask the agent inherits."""
@@ -47,7 +46,6 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent
     os.umask(os.umask(UMASK) | UMASK)
     layout = Layout(root)
-    restrict_old_files(layout)
     if cluster_file == layout.cluster_file:  # naming the default must not override the declared configuration
         cluster_file = None
     config = read_cluster_config(layout, cluster_file)

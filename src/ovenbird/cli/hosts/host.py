@@ -8,14 +8,13 @@ lazy import os
 
 import click
 
-from ovenbird.cli.databases.db import as_text as members_text
 from ovenbird.cli.hosts.fencing import fence
 from ovenbird.cli.hosts.join import parse_roles
 from ovenbird.cli.hosts.replacement import removed_text, replace
 from ovenbird.cli.hosts.witness import witness as witness_command
 from ovenbird.cli.shell.client_needs import say_client_needs
 from ovenbird.cli.shell.completion import complete_kind
-from ovenbird.cli.shell.groups import AliasGroup, check_global_options
+from ovenbird.cli.shell.groups import SuggestingGroup, check_global_options
 from ovenbird.cli.shell.operations import run_operation
 from ovenbird.cli.shell.options import WORD, force_option
 from ovenbird.cli.shell.output import emit, output_option, say, table
@@ -90,7 +89,7 @@ def _lines(result: Mapping[str, Any]) -> Iterator[str]:
         yield "the archive includes the CA key, because it may be the last copy; delete it if it is not"
 
 
-@click.group(cls=AliasGroup)
+@click.group(cls=SuggestingGroup)
 @click.pass_context
 def host(ctx: click.Context) -> None:
     """List, add, remove and replace hosts, and configure fencing."""
@@ -111,8 +110,6 @@ def list_hosts(servers: Servers, output: str) -> None:
 
 
 def _hosts_text(response: Mapping[str, Any]) -> str:
-    if "hosts" not in response:  # the server runs an older version
-        return members_text(response)
     keys = ("zone", "address", "tunnel_address", "datapath")
     rows = [[listed["name"], ", ".join(listed["roles"]), *map(listed.get, keys)] for listed in response["hosts"]]
     return table(["name", "roles", "zone", "address", "tunnel address", "datapath"], rows)
@@ -139,8 +136,7 @@ def add(servers: Servers, name: str, roles: tuple[str, ...], valid_hours: int, w
     """
     body = {"host": name, "valid_s": valid_hours * 3600, "roles": list(roles), "witness": witness}
     answer = servers.client().post("/v1/hosts/invite", body)
-    # The old name of `host witness`: scripts parse this line, and the witness may run an older version.
-    emit(answer, output, lambda: f"ovenbird {'witness' if witness else 'join'} {answer['token']}")
+    emit(answer, output, lambda: f"ovenbird {'host witness' if witness else 'join'} {answer['token']}")
 
 
 @host.command(epilog="Example: ovenbird host remove c3 --dry-run")

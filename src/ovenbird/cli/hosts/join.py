@@ -288,7 +288,6 @@ def join(
 
 
 def _ipsec_settings(existing: Cluster | None, *, adopt: bool) -> dict[str, Any]:
-
     if adopt or (existing is not None and existing.ipsec is not IpsecStage.ON):
         hint = "omit it, and run `ovenbird ipsec enable` once all hosts have joined"
         raise UserError("--ipsec cannot encrypt the tunnels of a running network", hint=hint)
@@ -336,7 +335,6 @@ def _rejoin(cluster: Cluster, client: JoinClient, layout: Layout, *, needs_certi
 
 
 def _refuse_stray(cluster: Cluster, layout: Layout, more_addresses: Sequence[str] = ()) -> None:
-
     asyncio.run(refuse_stray(cluster, layout, more_addresses))
 
 
@@ -348,7 +346,6 @@ def _host_token(text: str, roles: Sequence[str]) -> Token:
 
 
 def _preflight(*, ignore_firewall: bool) -> Preflight:
-
     require_pidfd()
     preflight = Preflight(ignore_firewall=ignore_firewall)
     preflight.warn_about_system()
@@ -356,7 +353,6 @@ def _preflight(*, ignore_firewall: bool) -> Preflight:
 
 
 def _print_resources(cluster: Cluster) -> None:
-
     if not cluster.is_active_backup:
         raise UserError("only active-backup databases run under Pacemaker", hint="add --databases active-backup")
     site = site_on(cluster, asyncio.run(own_addresses()))
@@ -364,13 +360,11 @@ def _print_resources(cluster: Cluster) -> None:
 
 
 def _store_corosync_secrets(secrets: Mapping[str, str]) -> None:
-
     if not is_externally_managed():  # such a Corosync has its own key
         write_shared(SharedSecrets.from_json(secrets))
 
 
 def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
-
     given = read_ca_options(ca_cert, ca_key)
     return external_ca(**given) if given else None
 
@@ -395,7 +389,6 @@ def _check_token_host(name: str, host: ThisHost) -> ThisHost:
 
 
 def _valid_cluster_name(cluster_name: str) -> str:
-
     if not re.fullmatch(NAME_PATTERN, cluster_name):
         raise UserError(f"{cluster_name!r} is not a valid cluster name", hint=name_hint(cluster_name))
     return cluster_name

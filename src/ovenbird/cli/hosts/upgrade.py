@@ -41,16 +41,7 @@ def upgrade() -> None:
 def plan(servers: Servers, output: str) -> None:
     """Show the upgrade order, each host's impact and any blockers."""
     seen = _view(servers)
-    if "rerouted" not in seen:  # the server is older than this command
-        routers = servers.client().get("/v1/objects", query={"kind": "Router"})["objects"]
-        seen["rerouted"] = [router["name"] for router in routers if _spreads_snat(router)]
     emit(seen, output, lambda: "\n".join(as_plan(seen)))
-
-
-def _spreads_snat(router: Mapping[str, Any]) -> bool:
-    external, routes = router["spec"].get("external", {}), router["spec"].get("routes", ())
-    has_snat = external.get("snat", True) or external.get("snat6") or any(route.get("snat") for route in routes)
-    return bool(router["assigned"].get("bfd_failover") and has_snat)
 
 
 @upgrade.command(epilog="Example: ovenbird upgrade status")
@@ -72,7 +63,6 @@ def status(servers: Servers, output: str) -> None:
 @click.option("--again", is_flag=True, help="Start a new upgrade even if NAME was upgraded within the last hour.")
 @click.option("--force", is_flag=True, help="Allow an OVN release to which a rolling upgrade is untested.")
 @click.option("--abort", is_flag=True, help="Abort the upgrade and return NAME to service as it is.")
-@click.option("--call-off", is_flag=True, hidden=True)  # the old name of --abort
 @click.option(
     "--timeout",
     "timeout_s",
@@ -93,8 +83,7 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
     to service automatically; the command only waits. At any other stage, it prints the next step.
     """
     servers: Servers = ctx.obj
-    abort, call_off = options.pop("abort"), options.pop("call_off")
-    if abort or call_off:
+    if options.pop("abort"):
         if any(options.values()):
             raise UserError(
                 "--abort cannot be combined with other options", code="usage", hint="omit the other options"
@@ -118,7 +107,7 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
 
 def _view(servers: Servers) -> dict[str, Any]:
     seen: dict[str, Any] = servers.client().get("/v1/upgrade")
-    for warning in seen.get("warnings", ()):  # older versions have none
+    for warning in seen["warnings"]:
         say(f"warning: {warning}")
     return seen
 
@@ -207,7 +196,7 @@ def as_plan(seen: Mapping[str, Any]) -> Iterator[str]:
         yield f"OVN: {seen['ovn_path']}"
     if seen.get("rerouted"):
         yield (
-            f"impact: outbound connections of the active-active routers {first_few(seen['rerouted'])} break once, "
+            f"impact: the active-active routers {first_few(seen['rerouted'])} lose their connections once, "
             "when a controller of the newer Ovenbird takes over; see `ovenbird docs upgrade#upgrade-only-ovenbird`"
         )
     yield f"rollback: {seen['way_back']}"

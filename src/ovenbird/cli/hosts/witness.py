@@ -44,7 +44,6 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
 
 
 async def _register(client: JoinClient, address: str) -> dict[str, Any]:
-
     authority = await start_witness()
     clients = await connected_clients(client.token.cluster)
     response = await asyncio.to_thread(client.witness, address, authority, clients)

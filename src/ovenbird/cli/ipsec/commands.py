@@ -32,7 +32,7 @@ def enable(servers: Servers, dry_run: bool, force: bool, output: str) -> None:
     Every gateway and compute host needs strongSwan and the kernel datapath. The underlay must pass ESP and UDP port
     6668, and packets of 37 bytes more than underlay_mtu. All of this is checked first.
     """
-    body = {"dry_run": dry_run} | ({"force": True} if force else {})  # older servers reject the field
+    body = {"dry_run": dry_run, "force": force}
     result = run_operation(servers.client(), "/v1/ipsec/enable", body)
     emit(result, output, lambda: _as_text(result))
 

@@ -1,7 +1,6 @@
 """`ovenbird delete`."""
 
 from collections.abc import Sequence
-from typing import Any
 
 import click
 
@@ -14,7 +13,6 @@ from ovenbird.cli.shell.options import force_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import Client, path_to
-from ovenbird.model.errors import Refused
 lazy from ovenbird.model.manifests.documents import parse_documents
 
 Wanted = Sequence[tuple[str, str]]
@@ -59,12 +57,7 @@ def delete(
         wanted = _existing(client, wanted)
     objects = [{"kind": one, "name": name} for one, name in wanted]
     body = {"force": force, "dry_run": dry_run, **({"documents": given} if given else {"objects": objects})}
-    try:
-        answer = client.post(path_to("delete"), body | ({"detach": True} if detach else {}), timeout_s=APPLY_TIMEOUT_S)
-    except Refused as error:
-        if not detach or error.code != "attached":
-            raise
-        answer = _detach_separately(client, body, [problem.name for problem in error.problems], wanted or _keys(given))
+    answer = client.post(path_to("delete"), body | {"detach": detach}, timeout_s=APPLY_TIMEOUT_S)
     changes, detached = answer["changes"], [each["port"] for each in answer.get("detached", ())]
     if detached:
         lines = (f"Port/{port} detached" for port in detached)
@@ -86,16 +79,3 @@ def _existing(client: Client, wanted: Wanted) -> list[tuple[str, str]]:
         if (kind, name) not in existing:
             say(f"{kind}/{name} does not exist")
     return [each for each in wanted if each in existing]
-
-
-def _detach_separately(client: Client, body: dict[str, Any], ports: Sequence[str], wanted: Wanted) -> dict[str, Any]:
-    """Detach and then delete, for an older server that ignores `detach`. It has validated everything else."""
-    if body["dry_run"]:
-        revision = client.get(path_to("objects"), query={"kind": "Router"})["revision"]
-        changes = [{"kind": kind, "name": name, "action": "delete", "fields": {}} for kind, name in wanted]
-        answer = {"revision": revision, "changes": changes, "widens": [], "warnings": []}
-    else:
-        for port in ports:
-            client.delete(path_to("attachments", port))
-        answer = client.post(path_to("delete"), body, timeout_s=APPLY_TIMEOUT_S)
-    return {**answer, "detached": [{"port": port} for port in ports]}

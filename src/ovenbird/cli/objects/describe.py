@@ -9,7 +9,6 @@ from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import named, objects_argument
 from ovenbird.cli.shell.output import emit, outline, output_option, scalar, with_empties
 from ovenbird.cli.shell.servers import Servers
-from ovenbird.cli.status.workloads import described_port
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import OvenbirdError
 
@@ -68,7 +67,7 @@ def fetch_object(client: Client, kind: str, name: str) -> dict[str, Any]:
     answer = client.get(path_to("objects", kind, name))
     if kind == "SecurityGroup":
         return {**answer, "counters": _counters(client, name)}
-    return described_port(client, answer) if kind == "Port" else answer
+    return answer
 
 
 def _counters(client: Client, group: str) -> dict[str, Any]:

@@ -10,10 +10,9 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.shell import labs
 lazy from ovenbird.cli.shell import contexts
 lazy from ovenbird.cli.shell.servers import Servers
-lazy from ovenbird_lab.drill.catalogue.all import DRILLS
-lazy from ovenbird_lab.lab.state import names
 
 TIMEOUT_S = 1.0
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
@@ -64,7 +63,6 @@ complete_attached = quietly(_attached)
 
 
 def _contexts(_ctx: click.Context, _incomplete: str) -> list[str]:
-
     return contexts.names()
 
 
@@ -72,16 +70,14 @@ complete_contexts = quietly(_contexts)
 
 
 def _labs(_ctx: click.Context, _incomplete: str) -> list[str]:
-
-    return names()
+    return labs.names()
 
 
 complete_labs = quietly(_labs)
 
 
 def _drills(_ctx: click.Context, _incomplete: str) -> list[str]:
-
-    return ["all", *(drill.name for drill in DRILLS)]
+    return ["all", *labs.drill_names()]
 
 
 complete_drills = quietly(_drills)

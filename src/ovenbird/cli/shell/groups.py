@@ -1,43 +1,28 @@
-"""The behavior that command groups share: old names, suggestions for typos, and checks of the global options."""
+"""The behavior that command groups share: suggestions for typos, and checks of the global options."""
 
 import inspect
 lazy import difflib
 
 import click
 
-from ovenbird.cli.commands import BUNDLE_COMMANDS, LOCAL_ONLY, NOT_FOR_LABS, OLD_NAMES
+from ovenbird.cli.commands import BUNDLE_COMMANDS, LOCAL_ONLY, NOT_FOR_LABS
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 
 _WANTS_HELP = "ovenbird.wants_help"
 
 
-class AliasGroup(click.Group):
-    """A group that also accepts the old names of commands, even of those that have moved to another group."""
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return a command by its current or old name."""
-        if (current := _old_names(ctx).get(cmd_name)) is None:
-            return self.current_command(ctx, cmd_name)
-        root, (first, *rest) = ctx.find_root(), current.split()
-        assert isinstance(root.command, click.Group)
-        command = root.command.get_command(root, first)
-        return command.commands[rest[0]] if isinstance(command, click.Group) else command
-
-    def current_command(self, ctx: click.Context, name: str) -> click.Command | None:
-        """Return a command by its current name."""
-        return super().get_command(ctx, name)
+class SuggestingGroup(click.Group):
+    """A group that suggests a command after a typo."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command. After a typo, suggest the current name of a similar one."""
+        """Find the command. After a typo, suggest a similar one."""
         ctx.meta[_WANTS_HELP] = args[-1] in ctx.help_option_names
         if not (ctx.resilient_parsing or args[0].startswith("-") or self.get_command(ctx, args[0])):
-            suggestions = {name: name for name in self.list_commands(ctx)}
-            suggestions |= {old: f"ovenbird {current}" for old, current in _old_names(ctx).items()}
-            near = difflib.get_close_matches(args[0], suggestions, n=1)
-            hint = f'; did you mean "{suggestions[near[0]]}"?' if near else ""
+            near = difflib.get_close_matches(args[0], self.list_commands(ctx), n=1)
+            hint = f'; did you mean "{near[0]}"?' if near else ""
             ctx.fail(f'no such command "{args[0]}"{hint}')
         return super().resolve_command(ctx, args)
 
@@ -46,11 +31,11 @@ def check_global_options(ctx: click.Context) -> None:
     """Raise UserError if the subcommand that a group is about to run cannot be used with the selected target."""
     servers: Servers = ctx.obj
     name = f"{_prefix(ctx)}{ctx.invoked_subcommand}"
-    is_local = OLD_NAMES.get(name, name) in LOCAL_ONLY
+    is_local = name in LOCAL_ONLY
     if servers.bundle is not None and (is_local or name.split(maxsplit=1)[0] not in BUNDLE_COMMANDS):
         hint = "a bundle supports status, check, events, get, graph, gateway list|history, host list and db members"
         raise UserError(f"`ovenbird {name}` cannot be used with --bundle", code="is_bundle", hint=hint)
-    if servers.lab and OLD_NAMES.get(name, name) in NOT_FOR_LABS and not ctx.meta.get(_WANTS_HELP):
+    if servers.lab and name in NOT_FOR_LABS and not ctx.meta.get(_WANTS_HELP):
         raise UserError(
             f"`ovenbird {name}` acts on the local machine and cannot be used with a lab",
             code="of_this_host",
@@ -69,12 +54,6 @@ def check_global_options(ctx: click.Context) -> None:
 def _prefix(ctx: click.Context) -> str:
     """Return what precedes the names of a group's commands: "" at the top level, else the group's name and a space."""
     return "" if ctx.parent is None else f"{ctx.command.name} "
-
-
-def _old_names(ctx: click.Context) -> dict[str, str]:
-    """Return the old names within a group, each with the command's current full name."""
-    prefix = _prefix(ctx)
-    return {old.removeprefix(prefix): new for old, new in OLD_NAMES.items() if old.rpartition(" ")[0] == prefix.strip()}
 
 
 def example_list(*commands: str) -> str:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from ovenbird.client.client import Client
 
 START_TIMEOUT_S = 600.0
-"""Preflight checks may install packages, and an older server responds only when the operation has ended."""
+"""Preflight checks may install packages."""
 UNAVAILABLE_S = 200.0
 """How long the API may be away: agents restart during operations, and large databases take time to rejoin."""
 STUCK_GRACE_S = 45.0
@@ -95,7 +95,7 @@ def abort(servers: Servers, id_: str, force: bool, output: str) -> None:
 def run_operation(client: Client, path: str, body: Mapping[str, Any], *, until: Until | None = None) -> dict[str, Any]:
     """Start an operation, show its progress until it ends or `until` holds, and return its result.
 
-    A response without an operation is the result itself: that of a dry run, of nothing to do, or of an older server.
+    A response without an operation is the result itself: that of a dry run, or of nothing to do.
     """
     response = client.post(path, {**body, "wait": False}, timeout_s=START_TIMEOUT_S)
     return await_result(client, response["operation"], until=until) if "operation" in response else response

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from ovenbird.cli.shell import labs
 from ovenbird.cli.shell.output import say
 from ovenbird.model.errors import Unavailable, UserError
 lazy from ovenbird.agent.cluster_config import read_cluster_config
@@ -20,9 +21,6 @@ lazy from ovenbird.cli.shell.contexts import ContextClient
 lazy from ovenbird.client.client import Client, Server
 lazy from ovenbird.model.layout import Layout
 lazy from ovenbird.model.manifests.cluster_file import parse_cluster
-lazy from ovenbird_lab.lab import central_sockets, labs_up
-lazy from ovenbird_lab.lab.lab import Lab
-lazy from ovenbird_lab.lab.node import Node
 
 LOCAL_SOCKET = Path("/run/ovenbird/api.sock")
 
@@ -59,12 +57,12 @@ class Servers:
         if self.context or not (chosen := contexts.chosen()):
             return self.context
 
-        if labs := labs_up():
+        if running := labs.running():
             raise Unavailable(
                 f'ambiguous target: you are logged in to a cluster (context "{chosen}") and a lab is running',
                 code="which_cluster",
-                evidence=f"labs: {', '.join(labs)}",
-                hint=f"pass --context {chosen} or --lab {labs[0]}, or set OVENBIRD_CONTEXT or OVENBIRD_LAB",
+                evidence=f"labs: {', '.join(running)}",
+                hint=f"pass --context {chosen} or --lab {running[0]}, or set OVENBIRD_CONTEXT or OVENBIRD_LAB",
             )
         return chosen
 
@@ -73,7 +71,7 @@ class Servers:
         if given := self._parts():
             return tuple(socket_of(part) for part in given)
         if self.lab:
-            return lab_sockets(self.lab)
+            return labs.sockets(self.lab)
         if _has_local_api():
             return (LOCAL_SOCKET,)
         return only_lab()
@@ -83,7 +81,7 @@ class Servers:
         if self._parts() or self._context() or (not self.lab and _has_local_api()):
             return ""
 
-        return self.lab or next(iter(labs_up()), "")
+        return self.lab or next(iter(labs.running()), "")
 
     def _parts(self) -> list[str]:
         return [part for text in self.given for part in text.replace(",", " ").split()]
@@ -104,27 +102,6 @@ def socket_of(server: str) -> Path:
     return Path(path)
 
 
-def lab_sockets(name: str) -> tuple[Path, ...]:
-    """Return the API sockets of a lab's central nodes."""
-    sockets = tuple(central_sockets(name))
-    if not sockets:
-        raise _no_central_error(name)
-    return sockets
-
-
-def lab_central(name: str) -> Node:
-    """Return the first running central node of a lab, for a command that needs a host's files and daemons."""
-    nodes = Lab.open(name).running_centrals()
-    if not nodes:
-        raise _no_central_error(name)
-    return nodes[0]
-
-
-def _no_central_error(lab: str) -> Unavailable:
-    hint = f"`ovenbird lab ps --name {lab}` lists its nodes"
-    return Unavailable(f'no central node of lab "{lab}" is running', code="no_server", hint=hint)
-
-
 @cache
 def _say_once(text: str) -> None:
     """Print a message only once, even if the command polls."""
@@ -133,10 +110,10 @@ def _say_once(text: str) -> None:
 
 def only_lab() -> tuple[Path, ...]:
     """Return the sockets of the only running lab."""
-    names = labs_up()
+    names = labs.running()
     if len(names) == 1:
         _say_once(f'using lab "{names[0]}" (no API on this host)')
-        return lab_sockets(names[0])
+        return labs.sockets(names[0])
     if names:
         raise Unavailable(
             f"{len(names)} labs are running and none is selected",

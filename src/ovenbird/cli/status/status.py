@@ -126,15 +126,10 @@ def _head(seen: Status, *, is_wide: bool) -> Iterator[str]:
     for one in seen.get("operations", ()):
         if not one["stuck"]:  # a stuck one is listed as a problem
             yield f"  in progress: {one['title']} (operation {one['id']}): {detail_text(one) or 'starting'}"
-    if (issues := seen.get("matters")) is not None:
-        shown = issues if is_wide else issues[:MAX_ROWS]
-        yield from (line for issue in shown for line in _issue_lines(issue, is_wide=is_wide))
-        if more := len(issues) - len(shown):
-            yield f"     and {more} more; --wide lists all"
-        return
-    for reason in seen["reasons"]:  # the server runs an older version
-        hint = f" ({reason['hint']})" if reason["hint"] else ""
-        yield f"  {_mark(reason)} {reason['message']}{hint}"
+    shown = seen["matters"] if is_wide else seen["matters"][:MAX_ROWS]
+    yield from (line for issue in shown for line in _issue_lines(issue, is_wide=is_wide))
+    if more := len(seen["matters"]) - len(shown):
+        yield f"     and {more} more; --wide lists all"
 
 
 def _issue_lines(issue: Mapping[str, Any], *, is_wide: bool) -> Iterator[str]:
@@ -186,10 +181,6 @@ def _central(seen: Status) -> Iterator[str]:
     if backups := seen.get("backups"):
         latest, off_site = (_backup(backups[key], seen["at_s"]) for key in ("latest", "off_site"))
         yield f"backups:     latest: {latest}; copied off site: {off_site}"
-    elif backup := seen.get("backup"):  # the server runs an older version
-        made_s = backup["made_s"]
-        newest = "none" if made_s is None else f"latest {ago(seen['at_s'] - made_s)}"
-        yield f"backups:     {newest} on {backup['host']}"
 
 
 def _backup(backup: Mapping[str, Any] | None, now_s: float) -> str:
@@ -259,7 +250,7 @@ def _drift(seen: Status) -> Iterator[str]:
 
 
 def _tasks(seen: Status) -> str:
-    """Return whether OVN or Ovenbird performs each version-dependent task. Older servers do not report this."""
+    """Return whether OVN or Ovenbird performs each version-dependent task."""
     tasks = seen.get("tasks")
     rows = [[one["what"], ACTORS[one["by"]], one["why"]] for one in tasks or ()]
     return wrapped_table(["task", "done by", "why not OVN"], rows) if rows else "OVN's capabilities are unknown"

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import click
 
+from ovenbird.cli.shell import labs
 from ovenbird.cli.shell.output import say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import UserError
 lazy from ovenbird.client.ui_proxy import UiProxy
-lazy from ovenbird_lab.drill.report.latest import LatestRuns
 
 PORT = 8660
 
@@ -34,7 +34,7 @@ def ui(servers: Servers, port: int | None, reports: Path | None) -> None:
     To view the UI of a central host that has no browser, forward the port from your own machine: `ssh -t -L
     8660:127.0.0.1:8660 HOST sudo ovenbird ui`
     """
-    runs = LatestRuns(reports or Path("reports"))
+    runs = labs.latest_runs(reports or Path("reports"))
     client = servers.client()
     client.get("/v1/page")  # report errors in the terminal, and find a server that responds
     try:

@@ -9,18 +9,6 @@ from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import OvenbirdError
 
 
-def described_port(client: Client, answer: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a port's details with its attachment and floating IPs, fetching them if an older server omits them."""
-    if "floating_ips" in answer:
-        return dict(answer)
-    name = str(answer["name"])
-    workload = workload_of(client, name)
-    users = [str(user).partition("/") for user in answer["used_by"]]
-    floating_ips = [client.get(path_to("objects", *user[::2])) for user in users if user[0] == "FloatingIP"]
-    attachment = {key: workload[key] for key in ("node", "spec", "status")} if workload else None
-    return {**answer, "attachment": attachment, "floating_ips": floating(floating_ips).get(name, [])}
-
-
 def workload_of(client: Client, port: str) -> dict[str, Any] | None:
     """Return a port's attachment; None if it is not attached."""
     found = client.get(path_to("attachments"))["attachments"]

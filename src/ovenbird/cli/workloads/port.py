@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.shell import labs
 from ovenbird.cli.shell.completion import complete_attached, complete_hosts, complete_kind
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import port_name
@@ -22,7 +23,6 @@ from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
 lazy from ovenbird.agent.identity import node_name
 lazy from ovenbird.model.layout import Layout
-lazy from ovenbird_lab.lab.lab import Lab
 
 FLOWS_POLL_S = 0.1
 CHASSIS_TIMEOUT_S = 10.0
@@ -33,8 +33,7 @@ def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float
     """Wait until SB binds the ports to the host, or raise `Timeout`. Then wait for the chassis; warn if any lag."""
     for port in ports:
         for _ in attempts(deadline - time.monotonic(), FLOWS_POLL_S):
-            # A server of an older version does not report the host.
-            if client.get(path_to("objects", "Port", port)).get("host", node) == node:
+            if client.get(path_to("objects", "Port", port))["host"] == node:
                 break
         else:
             raise Timeout(
@@ -73,7 +72,7 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
         )
     inside = ["ip", "netns", "exec", port, *command]
     if lab := servers.target_lab():
-        Lab.open(lab).node(node).exec(inside)
+        labs.node(lab, node).exec(inside)
     if not _is_here(node, port):
         raise Refused(
             f"Port/{port} is on another host, {node}",
@@ -86,7 +85,6 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
 
 
 def _is_here(node: str, port: str) -> bool:
-
     return node_name(Layout(Path("/"))) == node and (NAMESPACES / port).exists()
 
 

@@ -40,11 +40,6 @@ class PulseWatch(Watch[[]]):
         self._takeovers: deque[float] = deque()
 
     @property
-    def has_table(self) -> bool:
-        """Whether the schema has the heartbeat table."""
-        return self.replica.has(PULSE_TABLE)
-
-    @property
     def pulse(self) -> ControllerHeartbeat | None:
         """The heartbeat, or None if it is unknown or there has never been one."""
         session = self._client.session
@@ -86,15 +81,13 @@ class PulseWatch(Watch[[]]):
         self._pulse = ControllerHeartbeat(epoch=epoch, holder=holder, beat=beat, since_s=self._clock(), taken=taken)
 
 
-async def send_heartbeats(
-    client: Client, watch: PulseWatch, timers: HeartbeatTimers, epoch: Callable[[], int | None]
-) -> None:
+async def send_heartbeats(client: Client, timers: HeartbeatTimers, epoch: Callable[[], int | None]) -> None:
     """Send heartbeats while this process is the active controller. `epoch` returns its epoch, or None."""
     beat, beaten = 0, None
     while True:
         await asyncio.sleep(timers.beat_s)
         current = epoch()
-        if current is None or not watch.has_table:
+        if current is None:
             continue
         beat, beaten = (beat + 1 if current == beaten else 1), current
         # Ignore errors: either the epoch has ended, which the election detects, or the next heartbeat may succeed.

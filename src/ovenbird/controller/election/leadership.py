@@ -324,7 +324,7 @@ class Leadership:
         if stalled is not None and not await self._nb_answers():
             return False
         taken = takeover_evidence(stalled, self._clock()) if stalled is not None else ""
-        txn = raise_epoch(claim, self.name, beats=self._pulses.has_table, taken=taken)
+        txn = raise_epoch(claim, self.name, taken=taken)
         try:
             trace = Trace("Cluster", CLUSTER_UUID, {"epoch": claim.epoch, "holder": self.name})
             await commit_traced(self._store.client, txn, trace, timeout_s=self.timers.deadline_s)

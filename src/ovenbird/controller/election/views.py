@@ -42,10 +42,6 @@ class PulseView(Protocol):
     """A candidate's view of the active controller's heartbeat."""
 
     @property
-    def has_table(self) -> bool:
-        """Whether the schema has the heartbeat table."""
-
-    @property
     def pulse(self) -> ControllerHeartbeat | None:
         """The heartbeat, or None while it is unknown."""
 

@@ -75,7 +75,7 @@ class GatewayEstimates:
         """Update estimates until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
-            if self._leadership.is_leader and self._store.synced and self._store.keeps_estimates:
+            if self._leadership.is_leader and self._store.synced:
                 self._switches.update(self._store.state.nodes, int(1000 * self._wall_clock()))
                 found = list(self._updated_changes())
                 if found:

@@ -235,7 +235,7 @@ class GatewayHistory:
                 "cause": change.cause,
             }
             txn.insert("GatewayChange", row, uuid=gateway_change_uuid(change))
-        if new and self._store.keeps_access:
+        if new:
             event_log.append(txn, change_events(new, self._events.node), self._store.state.events)
         for _, oldest in sorted(known.items())[: max(0, len(known) + len(new) - MAX_CHANGES)]:
             txn.delete("GatewayChange", uuid=gateway_change_uuid(oldest))

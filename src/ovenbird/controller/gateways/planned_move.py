@@ -233,7 +233,7 @@ class PlannedMove:
     async def _suppress_announcements(self, moves: Collection[Move]) -> bool:
         """Have the old gateways stop announcing the moved addresses, and wait until their traffic has drained.
 
-        Returns whether they confirmed. Returns True if they cannot be asked.
+        Returns whether they confirmed.
         """
         macs = self._view.macs()
         lost = {
@@ -241,7 +241,7 @@ class PlannedMove:
             for name in self._held
         }
         requests = {(name, self._held[name]): lost[name] for name in lost if lost[name]}
-        if not requests or not self._store.asks_for_silence:
+        if not requests:
             return True
         txn = begin_in_store(self._leadership.epoch, "suppress announcements of old gateways")
         for each, names in requests.items():

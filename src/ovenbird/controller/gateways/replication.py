@@ -58,7 +58,7 @@ class ConnectionCopy:
     def _request(self, moves: Collection[Move]) -> None:
         ports, number = self._view.distributed_ports(), time.time_ns() // 1_000_000
         for move in moves:
-            if move.router in ports and self._store.state.keeps_marks:
+            if move.router in ports:
                 port = ports[move.router]
                 self._requests[move] = CopyRequest(port=port, source=move.before, target=move.after, number=number)
                 self._deadlines_s[move] = time.monotonic() + COPY_TIMEOUT_S
@@ -75,5 +75,5 @@ class ConnectionCopy:
         if request_text(state, CONNECTION_COPY_MARK) == text:
             return
         txn = begin_in_store(self._leadership.epoch, "copy connections for planned moves")
-        set_request(txn, state, CONNECTION_COPY_MARK, text, {each.source for each in requests})
+        set_request(txn, CONNECTION_COPY_MARK, text, {each.source for each in requests})
         await self._store.client.transact(txn, timeout_s=WRITE_S)

@@ -1,7 +1,7 @@
 """Maintains the records of host installations, and watches for removed hosts that run a second cluster.
 
 The active controller gives a UUID to each installation that lacks one, and signs the records of removals. Every central
-host probes the addresses of removed central hosts, because one that runs an older version keeps running.
+host probes the addresses of removed central hosts, because one whose agent does not run keeps its databases.
 """
 
 import asyncio
@@ -113,7 +113,7 @@ class Installations:
         store, since_ms = self._store, 1000 * removal.removed_s
         events = store.state.events
         is_logged = any(one.kind == kind and one.subject == removal.host and one.at_ms >= since_ms for one in events)
-        if is_logged or not store.keeps_access:
+        if is_logged:
             return
         event = event_log.system_event(kind, removal.host, text, store.events.node, int(1000 * time.time()))
         txn = Transaction(text)

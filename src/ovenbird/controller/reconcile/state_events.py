@@ -123,7 +123,7 @@ class StateEvents:
         """Check periodically until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if self._reconciler.has_taken_over and self._store.synced and self._store.keeps_access:
+            if self._reconciler.has_taken_over and self._store.synced:
                 try:
                     await self._check()
                 except OvenbirdError:
@@ -136,8 +136,6 @@ class StateEvents:
     async def _check(self) -> None:
         state, now_s = self._store.state, time.monotonic()
         before = _logged_state(state)
-        if before is None:
-            return
         hosts, known = self._hosts(), read_reported_state(before)
         now = ReportedState(
             holders=self._holders(hosts), troubles=limit_per_kind(self._problems(known)), members=self._members()
@@ -216,9 +214,9 @@ class StateEvents:
             yield (PROBLEM_RAISED, str(key)), "; ".join(each.detail for each in problems)
 
 
-def _logged_state(state: DeclaredState) -> str | None:
-    """Return the last logged state in its stored form, or None if the schema cannot store it."""
-    return state.marks.get(LOGGED_STATE_MARK, "") if state.keeps_marks else None
+def _logged_state(state: DeclaredState) -> str:
+    """Return the last logged state in its stored form."""
+    return state.marks.get(LOGGED_STATE_MARK, "")
 
 
 def _describe_repairs(repairs: Sequence[Mapping[str, Any]]) -> str:

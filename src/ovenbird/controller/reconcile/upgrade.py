@@ -1,8 +1,7 @@
-"""Upgrades a cluster created by an older version, as soon as all affected hosts support each step.
+"""Completes an upgrade, as soon as all affected hosts support each step.
 
-The active controller converts the database schemas, moves marks to where their readers look for them, writes the RBAC
-rows of the Ovenbird database, and advances the hosts through the stages that restrict each one to its own rows
-(`plan.operations.rbac`).
+The active controller converts the database schemas and stored routers, writes the RBAC rows of the Ovenbird database,
+and advances the hosts through the stages that restrict each one to its own rows (`plan.operations.rbac`).
 """
 
 import asyncio
@@ -12,7 +11,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
 from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, Events
-from ovenbird.controller.store.marks import propose_moves, put_mark
+from ovenbird.controller.store.marks import put_mark
+from ovenbird.controller.store.migration import propose_conversion, unconverted_routers
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
@@ -66,8 +66,8 @@ class Upgrade:
                     await self._check()
 
     async def _check(self) -> None:
-        if propose_moves(self._store.state).txn is not None:
-            await self._store.write(lambda: propose_moves(self._store.state))
+        if unconverted_routers(self._store.inventory):
+            await self._store.write(lambda: propose_conversion(self._store.state))
         facts = {host.name: self._recent_facts(host.name) for host in self._store.cluster.centrals}
         read = {name: report.reads_schema or "" for name, report in facts.items()}
         there, own = self._store.client.schema.version, packaged_version(Database.OVENBIRD)
@@ -81,7 +81,7 @@ class Upgrade:
                 await self._convert(database, self._ovns[database])
         else:
             self._due_s = math.inf
-        if not (self._store.cluster.has_host_identities and self._store.has_rbac):
+        if not self._store.cluster.has_host_identities:
             return
         txn = Transaction("update RBAC permissions of hosts")
         is_wrong = self._store.grant(txn)

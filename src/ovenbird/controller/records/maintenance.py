@@ -46,13 +46,6 @@ def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
 def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: float) -> Proposal[None]:
     """Propose a request. Raises Refused while another one is in progress."""
     current = latest_request(state)
-    if not state.keeps_marks:
-        raise Refused(
-            "the schema of the Ovenbird database is too old to store maintenance requests",
-            code="older_database",
-            subject=request.host,
-            hint=f"`systemctl reboot` on {request.host} also transfers leadership first",
-        )
     if current is not None and current.id != request.id and not current.is_over and is_pending(current.until_s, now_s):
         raise Refused(
             f"database maintenance is in progress on {current.host}",

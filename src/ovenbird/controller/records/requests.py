@@ -5,7 +5,7 @@ import json
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
-from ovenbird.controller.store.marks import change_marks, overwrite_marks, propose_marks
+from ovenbird.controller.store.marks import propose_marks
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Role
@@ -22,28 +22,20 @@ CHECK_INTERVAL_S = 1.0
 
 def request_text(state: DeclaredState, key: str) -> str:
     """Return the stored request of one kind, or ""."""
-    return state.requests.get(key) or state.marks.get(key, "")
+    return state.requests.get(key, "")
 
 
-def set_request(txn: Transaction, state: DeclaredState, key: str, text: str, hosts: Collection[str]) -> None:
-    """Add operations that replace the request of one kind by one to these hosts. "" deletes it.
-
-    It is a row that only these hosts monitor. If one of them or the schema is older, it is a mark, which all receive.
-    """
-    is_row = state.hosts_read_tables(hosts)
-    if state.has_table(TABLE):
-        txn.delete(TABLE, where=[("key", "==", key)])
-    if text and is_row:
+def set_request(txn: Transaction, key: str, text: str, hosts: Collection[str]) -> None:
+    """Add operations that replace the request of one kind by one that only these hosts monitor. "" deletes it."""
+    txn.delete(TABLE, where=[("key", "==", key)])
+    if text:
         txn.insert(TABLE, {"key": key, "hosts": frozenset(hosts), "value": text})
-    overwrite_marks(txn, state, {key: text if text and not is_row else None})
 
 
 def require_same_request(txn: Transaction, state: DeclaredState, key: str) -> None:
     """Make a transaction commit only if no other central host has changed the request of this kind."""
-    change_marks(txn, state, {key: state.marks.get(key)})
-    if state.has_table(TABLE):
-        rows = [{"value": state.requests[key]}] if key in state.requests else []
-        txn.wait(TABLE, where=[("key", "==", key)], columns=["value"], rows=rows)
+    rows = [{"value": state.requests[key]}] if key in state.requests else []
+    txn.wait(TABLE, where=[("key", "==", key)], columns=["value"], rows=rows)
 
 
 def shared_hosts(state: DeclaredState) -> str | None:
@@ -55,22 +47,22 @@ def shared_hosts(state: DeclaredState) -> str | None:
     hosts = {name: each.spec for name, each in state.inventory.of_kind("Host").items() if isinstance(each.spec, Host)}
     centrals = [name for name, host in hosts.items() if Role.CENTRAL.value in host.roles]
     shared = {*centrals, *(name for name, host in hosts.items() if Role.GATEWAY.value in host.roles)}
-    if not (centrals and state.hosts_read_tables(centrals)) or state.unreadable:
-        return None  # an older controller would not keep the mark current
+    if not centrals or state.unreadable:
+        return None
     if any(host.chassis not in (None, "", name) for name, host in hosts.items() if name not in shared):
         return None
     return json.dumps({"hosts": sorted(shared), "size": (len(hosts) // LARGE_CLUSTER).bit_length()})
 
 
 async def keep_shared_hosts(store: Store, is_leader: Callable[[], bool]) -> None:
-    """Keep that mark current until cancelled. A standby may delete it, in case the active controller is older."""
+    """Keep that mark current until cancelled."""
     hosts_changed = asyncio.Event()
     store.subscribe(lambda change: hosts_changed.set() if any(key.kind == "Host" for key in change.objects) else None)
     while True:
         await wait_event(hosts_changed, CHECK_INTERVAL_S)
         hosts_changed.clear()
         wanted = shared_hosts(store.state)
-        if store.synced and wanted != store.state.marks.get(SHARED_HOSTS_MARK) and (wanted is None or is_leader()):
+        if store.synced and wanted != store.state.marks.get(SHARED_HOSTS_MARK) and is_leader():
             with suppress(Timeout, Unavailable):  # the next round tries again
                 await store.write(
                     lambda: propose_marks(store.state, {SHARED_HOSTS_MARK: shared_hosts(store.state)}, "shared hosts")

@@ -16,21 +16,20 @@ from ovenbird.plan.election.leadership import CONTROL_NAME, CONTROL_TABLE, CONTR
 FENCE_INDEX = 0
 """Index of the epoch check among the operations of a leader's transaction."""
 PULSE_TABLE = "Pulse"
-"""Its only row is the heartbeat of the latest leader. Older schemas do not have this table."""
+"""Its only row is the heartbeat of the latest leader."""
 
 
-def raise_epoch(claim: Claim, holder: str, *, beats: bool, taken: str = "") -> Transaction:
+def raise_epoch(claim: Claim, holder: str, *, taken: str = "") -> Transaction:
     """Return the transaction that makes this candidate the holder in the Ovenbird database.
 
-    A forced takeover fails if the heartbeat has advanced. `beats` says whether the schema has the heartbeat table.
+    A forced takeover fails if the heartbeat has advanced.
     """
     txn = begin_in_store(claim.store_epoch, f"{holder} claims epoch {claim.epoch}")
     if claim.preempted is not None:
         _require_unchanged_pulse(txn, claim.preempted)
     txn.update("Cluster", {"epoch": claim.epoch, "holder": holder}, uuid=CLUSTER_UUID)
-    if beats:
-        txn.delete(PULSE_TABLE, where=[])
-        txn.insert(PULSE_TABLE, {"epoch": claim.epoch, "holder": holder, "beat": 0, "taken": taken})
+    txn.delete(PULSE_TABLE, where=[])
+    txn.insert(PULSE_TABLE, {"epoch": claim.epoch, "holder": holder, "beat": 0, "taken": taken})
     return txn
 
 

@@ -6,10 +6,11 @@ never have more preconditions than it needs: for example, an attachment does not
 
 import json
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from ovenbird import __version__
 from ovenbird.controller.store import batches, event_log, history
 from ovenbird.controller.store.marks import require_same_operations
 from ovenbird.controller.store.records import (
@@ -24,12 +25,10 @@ from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.unpacking import unpack_first
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.errors import Problem, Refused, UserError, older_hosts_error
+from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.manifests.documents import Document, bad_input
-from ovenbird.model.objects.cluster import ClusterSettings
-from ovenbird.model.objects.kinds import Host, Key, Port, Router
+from ovenbird.model.objects.kinds import Key, Port, Router
 from ovenbird.model.problems import first_few
-from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
 from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
@@ -37,6 +36,7 @@ from ovenbird.plan.admission.bgp import routed_physnets
 from ovenbird.plan.admission.host_addresses import host_addresses
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_hosts
 from ovenbird.plan.admission.uplinks import HostLinks
+from ovenbird.plan.admission.versions import require_versions
 from ovenbird.plan.admission.workloads import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.chassis.attaching import why_not_interface
@@ -65,7 +65,7 @@ def is_machine(each: AttachmentRecord) -> bool:
 def pending_settings(each: AttachmentRecord, view: InventoryView, underlay_mtu: int) -> str:
     """Describe the declared settings that have not been applied to a workload yet.
 
-    Returns "" if all are applied, if the port was never set up, or if the agent is too old to report its settings.
+    Returns "" if all are applied, or if the port was never set up.
     """
     has, wanted = PortSettings.from_json(each.status.get("settings")), declared_settings(each.port, view, underlay_mtu)
     if has is None or wanted is None or has == wanted:
@@ -115,17 +115,13 @@ def apply(
     documents: Sequence[Document],
     *,
     dry_run: bool,
-    batched: bool = False,
     joining: Collection[str] = (),
     capabilities: Capabilities = BASELINE,
     observed: Observed = NOTHING_OBSERVED,
 ) -> Proposal[ApplyOutcome]:
-    """Propose to apply these documents.
-
-    `batched` says whether the schema supports batches. `joining` names the hosts that may be new.
-    """
+    """Propose to apply these documents. `joining` names the hosts that may be new."""
     admission = admitted(state, cluster, documents, joining=joining, capabilities=capabilities, observed=observed)
-    return propose_objects(state, admission, dry_run=dry_run, batched=batched)
+    return propose_objects(state, admission, dry_run=dry_run)
 
 
 def admitted(
@@ -140,9 +136,6 @@ def admitted(
     is_backup: bool = False,
 ) -> Admission:
     """Return the changes for these documents, once they have passed every check and the guard."""
-    older = _without_router_failover(state) if any(document.kind == "Router" for document in documents) else []
-    if older and any(isinstance(document.spec, Router) and document.spec.gateways.failover for document in documents):
-        raise older_hosts_error("the field gateways.failover", first_few(older))
     admission = admit(
         state.inventory,
         documents,
@@ -155,7 +148,6 @@ def admitted(
             zones=cluster.gateway_zones,
             routed=routed_physnets(cluster),
             has_tls=bool(cluster.tls),
-            offers_bfd=not older,
             capabilities=capabilities,
             probed=observed.probed,
             host_addresses=host_addresses(cluster, documents),
@@ -169,7 +161,7 @@ def admitted(
             state.inventory, admission.view, documents, cluster=cluster, joining=joining, interfaces=observed.interfaces
         )
         admission = replace(admission, warnings=(*admission.warnings, *about_hosts))
-    _require_readers(state, documents, joining)
+    require_versions(admission.effective, _versions(state, joining), __version__)
     admission = _with_attached(state, cluster, documents, admission, is_backup=is_backup)
     if observed.guard is not None:
         observed.guard(admission)
@@ -185,26 +177,11 @@ def host_vlans(state: DeclaredState) -> dict[str, str]:
     }
 
 
-def _without_router_failover(state: DeclaredState) -> list[str]:
-    """Return the hosts that could not read an active-active router that fails over by BFD."""
-    names = sorted(state.nodes.keys() & state.inventory.of_kind("Host").keys())
-    reports = {name: state.nodes[name].facts for name in names}
-    return [name for name, facts in reports.items() if facts.versions and not facts.reads_router_failover]
-
-
-def _require_readers(state: DeclaredState, documents: Sequence[Document], joining: Collection[str]) -> None:
-    """Refuse a new field while a host could not read the configuration with it."""
-    specs = [each.spec for each in documents]
-    fields: list[tuple[str, Callable[[HostFacts], bool]]] = []
-    if any(isinstance(spec, Host) and spec.tunnel_address for spec in specs):
-        fields.append(("a tunnel address", lambda facts: facts.reads_tunnel_address))
-    if any(isinstance(spec, ClusterSettings) and spec.gateways.move_on_loss for spec in specs):
-        fields.append(("`gateways.move_on_loss`", lambda facts: facts.reads_move_on_loss))
-    for what, reads in fields:
-        names = sorted(state.nodes.keys() & state.inventory.of_kind("Host").keys() - set(joining))
-        reports = {name: state.nodes[name].facts for name in names}
-        if older := [name for name, facts in reports.items() if facts.versions and not reads(facts)]:
-            raise older_hosts_error(what, first_few(older))
+def _versions(state: DeclaredState, joining: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yield each member's version of Ovenbird, as it has last reported it."""
+    for name, node in sorted(state.nodes.items()):
+        if name not in joining and state.inventory.get(Key("Host", name)):
+            yield name, node.facts.versions.get("ovenbird", "")
 
 
 def _with_attached(
@@ -245,7 +222,6 @@ def delete(
     *,
     dry_run: bool,
     detach: bool = False,
-    batched: bool = False,
     guard: Guard | None = None,
 ) -> Proposal[ApplyOutcome]:
     """Propose to delete these objects from the desired state. Attached ports are refused without `detach`."""
@@ -267,7 +243,7 @@ def delete(
         raise Refused(
             f"cannot delete attached ports: {names}", code="attached", hint="detach them first", problems=problems
         )
-    return propose_objects(state, admission, dry_run=dry_run, batched=batched)
+    return propose_objects(state, admission, dry_run=dry_run)
 
 
 def propose_objects(
@@ -275,7 +251,6 @@ def propose_objects(
     admission: Admission,
     *,
     dry_run: bool,
-    batched: bool,
     attach: Sequence[AttachmentRecord] = (),
     cause: str = "",
 ) -> Proposal[ApplyOutcome]:
@@ -302,7 +277,7 @@ def propose_objects(
     _write_attachments(txn, state, deleted, attach)
     summary = event_log.summarize(changes, revision, attached=[each.port for each in attach], cause=cause)
     if changes:
-        _write_objects(txn, state, changes, revision, batched=batched)
+        _write_objects(txn, state, changes, revision)
         previous = history.of_revision(revision, changes, outcome.detached)
         summary, outcome = replace(summary, previous=previous), _with_rollback(outcome, changes, previous)
 
@@ -335,10 +310,8 @@ def _write_attachments(
         txn.insert("Attachment", row, uuid=attachment_uuid(each.port))
 
 
-def _write_objects(
-    txn: Transaction, state: DeclaredState, changes: Sequence[Change], revision: int, *, batched: bool
-) -> None:
-    if batched and len(changes) >= batches.MIN_OBJECTS:
+def _write_objects(txn: Transaction, state: DeclaredState, changes: Sequence[Change], revision: int) -> None:
+    if len(changes) >= batches.MIN_OBJECTS:
         _write_batches(txn, state, changes, revision)
     else:
         _write_rows(txn, state, changes)

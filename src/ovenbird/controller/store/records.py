@@ -15,6 +15,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from ovenbird.model import untrusted_json
 from ovenbird.model.objects.kinds import KINDS, Assigned, Declared, Key
+from ovenbird.model.objects.stored import stored_spec
 from ovenbird.model.replies import GatewayChange
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts, read_facts
 from ovenbird.plan.gateways.values import Cause
@@ -38,7 +39,7 @@ class ClusterRecord:
     revision: int
     epoch: int
     holder: str
-    marks: Mapping[str, str] | None = field(default=None, compare=False)
+    marks: Mapping[str, str] = field(default_factory=dict, compare=False)
     """Cluster-wide records, including each central host's latest write ID. None if the schema lacks the column."""
 
 
@@ -259,7 +260,7 @@ def read_object(row: Mapping[str, Any]) -> Declared:
     if kind not in KINDS:
         raise UnreadableRow(f"unknown kind {kind}")
     try:
-        spec = KINDS[kind].model_validate_json(row["spec"])
+        spec = stored_spec(kind, row["spec"])
         assigned = _read_assigned(json.loads(row["assigned"] or "{}"))
     except (ValidationError, ValueError, TypeError, RecursionError) as error:
         raise UnreadableRow(str(error)) from error
@@ -277,7 +278,7 @@ def _read_assigned(stored: Any) -> Assigned:
 def read_cluster(row: Mapping[str, Any]) -> ClusterRecord:
     """Parse the Cluster row."""
     fields = {column: row[column] for column in ("name", "revision", "epoch", "holder")}
-    return ClusterRecord(**fields, marks=row.get("marks"))
+    return ClusterRecord(**fields, marks=row["marks"])
 
 
 def read_node(row: Mapping[str, Any], facts: HostFacts | None = None) -> NodeRecord:
@@ -325,8 +326,8 @@ def read_preferred_gateway(row: Mapping[str, Any]) -> PreferredGatewayRecord:
 
 
 def read_handover(row: Mapping[str, Any]) -> HandoverRecord:
-    """Parse a Handover row. Older schemas lack the `silent` column."""
-    return HandoverRecord(held=row["held"], silent="silent" in row and row["silent"])
+    """Parse a Handover row."""
+    return HandoverRecord(held=row["held"], silent=row["silent"])
 
 
 def read_gateway_change(row: Mapping[str, Any]) -> GatewayChangeRecord:
@@ -337,6 +338,5 @@ def read_gateway_change(row: Mapping[str, Any]) -> GatewayChangeRecord:
         before=row["before"],
         after=row["after"],
         cause=row["cause"],
-        # Older schemas lack this column.
-        estimate=read_estimate(untrusted_json.read_object(row.get("estimate", ""))),
+        estimate=read_estimate(untrusted_json.read_object(row["estimate"])),
     )

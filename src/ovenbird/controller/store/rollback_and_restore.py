@@ -49,7 +49,6 @@ def revert(
     earlier: EarlierState,
     *,
     dry_run: bool,
-    batched: bool,
     capabilities: Capabilities,
     guests: Mapping[str, str],
     guard: Guard | None,
@@ -77,7 +76,7 @@ def revert(
         del wanted[each.name]
     admission = replace(admission, warnings=(*admission.warnings, *obstacles))
     proposal = proposals.propose_objects(
-        state, admission, dry_run=dry_run, batched=batched, attach=tuple(wanted.values()), cause=earlier.cause
+        state, admission, dry_run=dry_run, attach=tuple(wanted.values()), cause=earlier.cause
     )
     if proposal.txn is None or not proposal.is_final:
         return proposal

@@ -4,7 +4,7 @@ It must never write or wait. The store's pump task feeds it one complete change 
 """
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -31,7 +31,7 @@ from ovenbird.controller.store.records import (
     read_preferred_gateway,
 )
 from ovenbird.model.objects.kinds import Declared, Key
-from ovenbird.model.records.marks import UUID_MARK, reads_tables
+from ovenbird.model.records.marks import UUID_MARK
 from ovenbird.model.reports.heartbeat import HELD
 from ovenbird.plan.objects.inventory import Inventory
 
@@ -65,15 +65,7 @@ class StateChange:
 class DeclaredState:
     """The inventory, nodes, attachments and other records of the cluster."""
 
-    def __init__(
-        self,
-        version: int = 0,
-        has_table: Callable[[str], bool] = lambda _: False,
-        central_hosts: Callable[[], Iterable[str]] = tuple,
-    ) -> None:
-        self.central_hosts = central_hosts
-        self.has_table = has_table
-        """Whether the database's current schema has a table."""
+    def __init__(self, version: int = 0) -> None:
         self.inventory = Inventory()
         self.version = version
         """Increases with every change set."""
@@ -117,24 +109,9 @@ class DeclaredState:
         return self.cluster.epoch if self.cluster else None
 
     @property
-    def keeps_marks(self) -> bool:
-        """Whether the schema can store marks. Older schemas cannot."""
-        return self.cluster is not None and self.cluster.marks is not None
-
-    @property
-    def marks_in_map(self) -> Mapping[str, str]:
-        """The content of `Cluster.marks`. Empty if the schema is too old to have that column."""
-        return (self.cluster.marks or {}) if self.cluster else {}
-
-    @property
     def cluster_uuid(self) -> str:
-        """The cluster's UUID, or "" until a cluster created by an older version has been given one."""
+        """The cluster's UUID, or "" until the state is loaded."""
         return self.marks.get(UUID_MARK, "")
-
-    def hosts_read_tables(self, hosts: Iterable[str]) -> bool:
-        """Whether `Record` and `Request` exist, and none of these hosts has last reported a version without them."""
-        known = (self.nodes[host] for host in hosts if host in self.nodes)
-        return self.has_table("Record") and all(reads_tables(node.facts.reads_schema) for node in known)
 
     def expect(self, writing: Mapping[Key, tuple[Declared, Mapping[str, Any]]], batches: Iterable[Batch] = ()) -> None:
         """Register the objects and rows being written, so that they need no parsing when the server sends them back."""
@@ -180,7 +157,7 @@ class DeclaredState:
             if new is not None:
                 values[table][new["key"]] = new["value"]
         if change.cluster or any(table == "Record" for table, _, _ in rows):
-            self.marks, change.cluster = {**self.marks_in_rows, **self.marks_in_map}, True
+            self.marks, change.cluster = {**(self.cluster.marks if self.cluster else {}), **self.marks_in_rows}, True
 
     def _feed_object(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         if new is None or (old is not None and _key(old) != _key(new)):

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import Any
 from uuid import uuid4
@@ -22,6 +22,7 @@ from ovenbird.controller.events import (
 )
 from ovenbird.controller.store import event_log, history, proposals, rollback_and_restore
 from ovenbird.controller.store.marks import overwrite_marks
+from ovenbird.controller.store.migration import keep_migrated
 from ovenbird.controller.store.proposals import ApplyOutcome, Guard
 from ovenbird.controller.store.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.store.state import DeclaredState, StateChange
@@ -33,6 +34,7 @@ from ovenbird.model.cluster import Access, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host, Key
+from ovenbird.model.records.marks import TABLE as RECORDS
 from ovenbird.model.records.marks import UUID_MARK
 from ovenbird.model.records.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
@@ -102,7 +104,7 @@ class Store:
         self.still = asyncio.Lock()
         self._writer = Writer(self)
         self._replica = Replica(self.client, TABLES)
-        self.state = self._empty_state(0)
+        self.state = DeclaredState()
         self._subscribers: list[Callable[[StateChange], None]] = []
         self._changing = ChangeNotifier()
         self._failure: OvenbirdError | None = None
@@ -115,6 +117,11 @@ class Store:
         await self.client.__aenter__()
         await self._replica.__aenter__()
         self._tasks = [
+            asyncio.create_task(
+                keep_running(
+                    "store-migration", partial(keep_migrated, self.client, self.cluster, self.events), self.events
+                )
+            ),
             asyncio.create_task(keep_running("store-pump", self._pump, self.events)),
             asyncio.create_task(self._create_cluster_row(), name="store-found"),
         ]
@@ -147,36 +154,6 @@ class Store:
         return self.state.epoch if self.synced else None
 
     @property
-    def keeps_estimates(self) -> bool:
-        """Whether the schema can store outage estimates. Older schemas cannot."""
-        return self._replica.has("GatewayChange", "estimate")
-
-    @property
-    def asks_for_silence(self) -> bool:
-        """Whether the schema can ask a previous gateway to stop its announcements. Older schemas cannot."""
-        return self._replica.has("Handover", "silence")
-
-    @property
-    def takes_batches(self) -> bool:
-        """Whether the schema has the Batch table. Older schemas do not."""
-        return self._replica.has("Batch", "objects")
-
-    @property
-    def keeps_access(self) -> bool:
-        """Whether the schema has the Access and Event tables. Older schemas do not."""
-        return self._replica.has("Access") and self._replica.has(event_log.TABLE)
-
-    @property
-    def keeps_history(self) -> bool:
-        """Whether the schema has the History table. Older schemas do not."""
-        return self._replica.has(history.TABLE)
-
-    @property
-    def has_rbac(self) -> bool:
-        """Whether the schema has the RBAC tables. Older schemas do not."""
-        return self._replica.has("RBAC_Role")
-
-    @property
     def objects(self) -> int:
         """Number of declared objects in the local replica."""
         return len(self.state.inventory)
@@ -187,21 +164,21 @@ class Store:
         return not self.state.unreadable
 
     @property
-    def mark(self) -> str | None:
-        """ID of the latest write made through this host, or None if the schema is too old to store it."""
-        return self.state.marks.get(self.events.node, "") if self.state.keeps_marks else None
+    def mark(self) -> str:
+        """ID of the latest write made through this host."""
+        return self.state.marks.get(self.events.node, "")
 
     def sign(self, txn: Transaction, mark: str, summary: event_log.ChangeSummary) -> None:
         """Add a write ID, by which the commit can be recognized if the reply is lost, an event and the history."""
-        if summary.previous is not None and self.keeps_history:
+        if summary.previous is not None:
             history.record(txn, summary.previous, self._replica.table(history.TABLE).values())
-        overwrite_marks(txn, self.state, {self.events.node: mark})
+        overwrite_marks(txn, {self.events.node: mark})
         if self.cluster.is_active_backup:
             txn.commit_durably()
             if self._replica.has(TERMS):
                 txn.mutate(TERMS, "changes", "+=", 1, where=[("is_current", "==", True)])
         by = event_log.current_requester.get()
-        if by is not None and self._replica.has(event_log.TABLE):
+        if by is not None:
             event_log.record_change(txn, summary, by, self.events.node, self.state.events)
 
     @property
@@ -252,7 +229,7 @@ class Store:
     def grant(self, txn: Transaction) -> bool:
         """Add operations that correct the RBAC rows of this database, and return whether any were needed."""
         is_wrong = False
-        for table, uuid, columns in rbac_rows() if self.has_rbac else ():
+        for table, uuid, columns in rbac_rows():
             there = self._replica.table(table).get(uuid)
             if there is None:
                 txn.insert(table, columns, uuid=uuid)
@@ -332,13 +309,12 @@ class Store:
 
         `joining` names the hosts that may be new.
         """
-        return await self._change(
+        return await self._writer.write(
             lambda: proposals.apply(
                 self.state,
                 self.cluster,
                 documents,
                 dry_run=dry_run,
-                batched=self.takes_batches,
                 joining=joining,
                 capabilities=self._capabilities(),
                 observed=proposals.Observed(probed=probed, interfaces=interfaces, guard=guard, foreign=self._foreign()),
@@ -358,10 +334,8 @@ class Store:
     ) -> ApplyOutcome:
         """Delete objects atomically. Raises Refused if one is in use, naming the objects that use it."""
         wanted = tuple(keys)
-        return await self._change(
-            lambda: proposals.delete(
-                self.state, wanted, dry_run=dry_run, detach=detach, batched=self.takes_batches, guard=guard
-            ),
+        return await self._writer.write(
+            lambda: proposals.delete(self.state, wanted, dry_run=dry_run, detach=detach, guard=guard),
             timeout_s=timeout_s,
             objects=len(wanted),
         )
@@ -375,13 +349,12 @@ class Store:
         guard: Guard | None,
     ) -> ApplyOutcome:
         """Return objects and attachments to an earlier state atomically. See `rollback_and_restore.revert`."""
-        return await self._change(
+        return await self._writer.write(
             lambda: rollback_and_restore.revert(
                 self.state,
                 self.cluster,
                 earlier,
                 dry_run=dry_run,
-                batched=self.takes_batches,
                 capabilities=self._capabilities(),
                 guests=guests,
                 guard=guard,
@@ -389,12 +362,6 @@ class Store:
             timeout_s=WRITE_TIMEOUT_S,
             objects=len(earlier.objects),
         )
-
-    async def _change(
-        self, propose: Callable[[], Proposal[ApplyOutcome]], *, timeout_s: float, objects: int
-    ) -> ApplyOutcome:
-        outcome = await self._writer.write(propose, timeout_s=timeout_s, objects=objects)
-        return outcome if self.keeps_history else replace(outcome, rollback_to=None)
 
     async def attach(
         self, port: str, node: str, spec: Mapping[str, Any], *, timeout_s: float = WRITE_TIMEOUT_S
@@ -423,12 +390,17 @@ class Store:
 
     # Keeping the state in sync.
 
-    def _empty_state(self, version: int) -> DeclaredState:
-        return DeclaredState(version, self._replica.has, lambda: [host.name for host in self.cluster.centrals])
+    async def _await_replica(self) -> None:
+        if self._replica.synced:
+            await asyncio.sleep(POLL_S)
+        with contextlib.suppress(OvsdbError):
+            await self._replica.ready(timeout_s=INIT_TIMEOUT_S)
 
     async def _pump(self) -> None:
+        while not (self._replica.synced and self._replica.has(RECORDS)):  # an older schema is being converted
+            await self._await_replica()
         # Start from scratch: the first change set is the full content.
-        self.state, session = self._empty_state(self.state.version), None
+        self.state, session = DeclaredState(self.state.version), None
         async for changes in self._replica.changes():
             if (is_new := self.client.session is not session) or any(row.table == "Node" for row in changes.rows):
                 self.reception = self.reception.heard(time.monotonic(), is_new_session=is_new)
@@ -476,43 +448,21 @@ class Store:
 
         while not is_there():
             txn = Transaction(f"create cluster {self.cluster.name}")
-            txn.insert("Cluster", {"name": self.cluster.name}, uuid=CLUSTER_UUID)
+            # Hosts that recreate lost databases keep their keys, so they also keep the cluster's UUID.
+            marks = {UUID_MARK: self.cluster.uuid or str(uuid4())}
             if self.cluster.access is Access.BY_ROLE:
-                txn.mutate(
-                    "Cluster", "marks", "insert", {access_mark(self.cluster): Access.BY_ROLE.value}, uuid=CLUSTER_UUID
-                )
+                marks[access_mark(self.cluster)] = Access.BY_ROLE.value
                 self.grant(txn)
+            txn.insert("Cluster", {"name": self.cluster.name, "marks": marks}, uuid=CLUSTER_UUID)
             # On a conflict, a lost connection or a timeout, retry if the row still does not exist.
             with contextlib.suppress(OvsdbError):
                 await self._replica.ready(timeout_s=INIT_TIMEOUT_S)
-                if not self._replica.table("Cluster"):
-                    self._add_uuid(txn)
+                if self._replica.has(RECORDS) and not self._replica.table("Cluster"):
                     await self.client.transact(txn, timeout_s=INIT_TIMEOUT_S)
             # Wait on the loop's own exit condition: a loop that never waits would block the whole process.
             with contextlib.suppress(TimeoutError):
                 await self.wait_for(is_there, timeout_s=POLL_S)
         self.events.emit(STORE_READY, cluster=self.cluster.name)
-        await self._assign_missing_uuid()
-
-    async def _assign_missing_uuid(self) -> None:
-        """Give a UUID to a cluster that an older version created, as soon as its schema can store one."""
-        while not self.state.cluster_uuid:
-            txn = Transaction(f"assign a UUID to cluster {self.cluster.name}")
-            if self.synced and self._add_uuid(txn):
-                with contextlib.suppress(OvsdbError):
-                    await self.client.transact(txn, timeout_s=INIT_TIMEOUT_S)
-            with contextlib.suppress(TimeoutError):
-                await self.wait_for(lambda: bool(self.state.cluster_uuid), timeout_s=INIT_TIMEOUT_S)
-
-    def _add_uuid(self, txn: Transaction) -> bool:
-        """Add an operation that sets the UUID unless there is one. Return False if the schema cannot store it.
-
-        Hosts that recreate lost databases keep their keys, so they remain the cluster whose UUID they have cached.
-        """
-        if not self._replica.has("Cluster", "marks"):
-            return False
-        txn.mutate("Cluster", "marks", "insert", {UUID_MARK: self.cluster.uuid or str(uuid4())}, uuid=CLUSTER_UUID)
-        return True
 
     def _unavailable(self, waited_s: float) -> Unavailable:
         state = self.client.state

@@ -49,8 +49,6 @@ THREAD_OBJECTS = 500
 """With this many objects or more, validation (30 us each) would block the event loop for too long."""
 READ_BACK_S = 2.0
 """How long a writer waits for its own change to appear in the local state before it returns."""
-SECOND_RUN_S = 0.2
-"""A server does not rerun a transaction before twice the shortest election timer, unless it loses leadership."""
 
 unacknowledged: ContextVar[list[Lineage] | None] = ContextVar("unacknowledged", default=None)
 """With active-backup databases, the lineages that end with the current request's writes."""
@@ -87,15 +85,15 @@ class WriteTarget(Protocol):
         """Revision of the latest known state."""
 
     @property
-    def mark(self) -> str | None:
-        """ID of this host's latest write according to the state, or None if the schema cannot store it."""
+    def mark(self) -> str:
+        """ID of this host's latest write according to the state."""
 
     @property
     def copy(self) -> Copy | None:
         """The position of the active-backup database; None with Raft."""
 
     def sign(self, txn: Transaction, mark: str, summary: ChangeSummary) -> None:
-        """Add a write ID and an event log entry to a transaction, as far as the schema supports them."""
+        """Add a write ID and an event log entry to a transaction."""
 
     async def ready(self, timeout_s: float) -> None:
         """Wait until the state is in sync."""
@@ -209,10 +207,7 @@ class _Attempt[T]:
 
     def _committed(self) -> Proposal[T] | None:
         """Return the unconfirmed proposal that the state shows to be committed, if any."""
-        mark = self._target.mark
-        if mark is not None:
-            return self._open.get(mark)
-        return next((proposal for proposal in self._open.values() if proposal.is_applied()), None)
+        return self._open.get(self._target.mark)
 
     async def _is_newest(self, version: int) -> bool:
         """Whether a result computed from this version of the state is still valid."""
@@ -228,7 +223,7 @@ class _Attempt[T]:
 
     async def _send(self, proposal: Proposal[T], txn: Transaction) -> bool:
         """Send the transaction once, and return whether it was confirmed."""
-        before, sent_s, mark = self._target.state.version, self._clock(), uuid4().hex
+        before, mark = self._target.state.version, uuid4().hex
         session = self._target.client.session
         if proposal.is_final:
             self._target.sign(txn, mark, proposal.summary or ChangeSummary(text=txn.purpose))
@@ -238,7 +233,7 @@ class _Attempt[T]:
             await self._target.client.transact(txn, timeout_s=max(0.1, self._left_s))
         except TransactionError as error:
             if not is_transient(error):
-                return await self._handle_rejection(proposal, mark, error, self._clock() - sent_s)
+                return await self._handle_rejection(proposal, mark, error)
             # After "lost leadership" or a similar error, the next leader may still commit the entry.
             self._mark_unconfirmed(proposal, mark, error)
         except (ConnectionLost, DeadlineExceeded) as error:
@@ -253,7 +248,7 @@ class _Attempt[T]:
 
     async def _is_in_lineage(self, proposal: Proposal[T], mark: str) -> bool:
         """Wait until the lineage of an active-backup database has a committed write. A failover may come first."""
-        if self._target.copy is None or self._target.mark is None:
+        if self._target.copy is None:
             return True
         try:
             await self._target.wait_for(
@@ -264,11 +259,10 @@ class _Attempt[T]:
             return False
         return True
 
-    async def _handle_rejection(self, proposal: Proposal[T], mark: str, error: TransactionError, took_s: float) -> bool:
+    async def _handle_rejection(self, proposal: Proposal[T], mark: str, error: TransactionError) -> bool:
         """Check whether a rejected transaction was committed anyway. Always returns False: it was not confirmed."""
         self._last_error = str(error)
-        if self._target.mark is not None or took_s >= SECOND_RUN_S:
-            self._mark_unconfirmed(proposal, mark, error)
+        self._mark_unconfirmed(proposal, mark, error)
         try:
             await self._target.catch_up(timeout_s=max(0.1, self._left_s))
         except OvsdbError:

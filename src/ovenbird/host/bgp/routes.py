@@ -21,7 +21,8 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.cluster import Bgp, provider_bridge
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.objects.kinds import KINDS, Assigned, Declared
+from ovenbird.model.objects.kinds import Assigned, Declared
+from ovenbird.model.objects.stored import stored_spec
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.bgp.routes import (
@@ -190,7 +191,7 @@ def _declared(row: Any) -> Declared | None:
     try:
         assigned = read_object(row["assigned"])
         others = tuple(assigned.pop("others", ()))
-        spec = KINDS[row["kind"]].model_validate_json(row["spec"])
+        spec = stored_spec(row["kind"], row["spec"])
         return Declared(
             kind=row["kind"],
             name=row["name"],

@@ -18,7 +18,7 @@ from pathlib import Path
 from ovenbird.host.host_network import link_services
 from ovenbird.host.host_network.move import AddressMove, Moved, permanent_config
 from ovenbird.host.host_network.rollback import moves_dir
-from ovenbird.host.switch.link import has_interface, is_given_to_userspace, watch_ip_config
+from ovenbird.host.switch.link import has_interface, watch_ip_config
 from ovenbird.host.switch.underlay import Underlay, own_interface, read_underlay, write_underlay
 from ovenbird.install.firewall import check_host
 from ovenbird.model.cluster import UNDERLAY_BRIDGE, Cluster, Host, tunnel_bridge
@@ -29,7 +29,6 @@ from ovenbird.plan.chassis import links as plan
 from ovenbird.plan.chassis.evidence import MOVE
 from ovenbird.plan.chassis.links import (
     Config,
-    Item,
     KernelState,
     addresses_of,
     config_of,
@@ -105,34 +104,6 @@ def remember_move(layout: Layout, interface: str, moved: Moved, *, mtu: int) -> 
             interface=interface, mac=moved.mac, mtu=mtu, addresses=addresses, routes=routes, home=moved.bridge
         )
         write_underlay(known, layout.state_dir / "underlay.json")
-
-
-async def adopt(layout: Layout, *, in_userspace: bool) -> None:
-    """Adopt a move that an earlier version made in this boot and recorded only in `underlay.json`."""
-    known = read_underlay(layout.state_dir / "underlay.json")
-    if known is None or known.home == known.interface:
-        return
-    move = AddressMove(known.interface, layout, in_userspace=in_userspace)
-    if move.moved is not None or last_move(layout, known.interface) is not None:
-        return
-    config = config_of(await read_state(), known.home)
-    if not set(known.addresses).intersection(plan.addresses_of(config)):
-        if not (in_userspace and await is_given_to_userspace(known.interface)):
-            # The move was made in an earlier boot, not in this one.
-            write_atomically(_file(layout, known.interface), json.dumps(asdict(LastMove(bridge=known.home))))
-            return
-        config = _config_of(known)  # the bridge disappeared when ovs-vswitchd exited
-    given_up = str(layout.state_dir / OWN_UPLINK)
-    move.save(Moved(bridge=known.home, mac=known.mac, config=config, given_up=given_up, uses_ra=plan.uses_ra(config)))
-
-
-def _config_of(known: Underlay) -> Config:
-    def item(kind: str, line: str) -> Item:
-        family = 6 if ":" in line else 4
-        slot = line if kind == plan.ADDRESS else plan.route_slot(f"unicast {line} table main", family)
-        return Item(kind=kind, family=family, slot=slot, words=f"{line} dev {plan.LINK}")
-
-    return (*(item(plan.ADDRESS, one) for one in known.addresses), *(item(plan.ROUTE, one) for one in known.routes))
 
 
 UPLINK_GIVEN_UP = "uplink.given_up"
@@ -353,7 +324,6 @@ class HostAddresses:
     async def take_over(self) -> None:
         """Resume the moves that earlier agents made in this boot. Call it before removing ports from bridges."""
         async with self._lock:
-            await adopt(self._layout, in_userspace=self._in_userspace)
             for folder in sorted(moves_dir(self._layout).glob("*")):
                 move = self._move_of(folder.name)
                 if move.moved is not None and not move.is_on(self.bridge_for(folder.name)):

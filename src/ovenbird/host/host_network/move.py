@@ -62,8 +62,7 @@ class Moved:
 @lru_cache(maxsize=16)
 def _parse_move(record: bytes, virtual_ip: str) -> Moved:
     stored = json.loads(record)
-    # Earlier versions also stored the details of nexthop objects as if they were routes.
-    config = tuple(Item(**item) for item in stored["config"] if not item["words"].startswith("nh_info "))
+    config = tuple(Item(**item) for item in stored["config"])
     return Moved(**{**stored, "config": plan.without_address(config, virtual_ip)})
 
 

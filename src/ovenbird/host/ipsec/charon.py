@@ -1,7 +1,5 @@
 """Runs Ovenbird's own instance of charon, strongSwan's IKE daemon, and gives it commands."""
 
-import os
-import signal
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -16,7 +14,6 @@ from ovenbird.pki.ca import pem_blocks
 from ovenbird.plan.ipsec.strongswan import (
     ACQUIRE_S,
     CHILD,
-    SETTINGS_VERSION,
     Credentials,
     Session,
     connection,
@@ -68,12 +65,6 @@ class Charon:
         log_file = None if unit.are_enabled() else str(self.spec.log)
         acquire_s = int(read_or_empty(_ACQUIRE_TIMEOUT) or ACQUIRE_S)
         write_atomically(self._settings_file, daemon_settings(self.spec.control, log_file, acquire_s))
-
-    def end_if_outdated(self) -> None:
-        """Kill a daemon that an earlier version has started with other settings. Its keys stay in the kernel."""
-        if (running := daemon.find(self.spec)) and not read_or_empty(self._settings_file).startswith(SETTINGS_VERSION):
-            with suppress(ProcessLookupError):
-                os.kill(running.pid, signal.SIGKILL)
 
     async def configure(self, credentials: Credentials, peers: Mapping[str, Host]) -> None:
         """Load the credentials, and exactly these connections. Sessions are not affected."""

@@ -93,7 +93,6 @@ class EncryptedTunnels:
                 await self.changed.wait()
             else:
                 self._decision, self._failing_since_s = Decision(), math.inf
-                self._charon.end_if_outdated()
                 with xfrm.watching(self.changed.set):
                     await first_of(self._follow(), supervise_task("charon", self._charon.supervisor.run))
 

@@ -13,7 +13,6 @@ from ovenbird.plan.chassis.switch import (
     AddBridge,
     AddPort,
     BridgeView,
-    MovePort,
     PortView,
     RemoveBridge,
     RemovePort,
@@ -212,9 +211,6 @@ def _add_step(txn: Transaction, step: SwitchStep, root: str) -> None:
             set_keys(txn, "Interface", "external_ids", keys, uuid=interface_uuid)
         case RemovePort(bridge_uuid, port_uuid, _):
             txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=bridge_uuid)
-        case MovePort(from_uuid, to_uuid, port_uuid, _):
-            txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=from_uuid)
-            txn.mutate("Bridge", "ports", "insert", frozenset({port_uuid}), uuid=to_uuid)
         case RemoveBridge(uuid):
             txn.mutate("Open_vSwitch", "bridges", "delete", frozenset({uuid}), uuid=root)
         case SetKeys() | AddBridge():

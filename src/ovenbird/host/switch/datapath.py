@@ -8,7 +8,6 @@ of a boot therefore stays, even if the configuration changes or the kernel modul
 import logging
 from pathlib import Path
 
-from ovenbird.host.switch import daemons
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
@@ -71,15 +70,7 @@ def _used(layout: Layout) -> Datapath | None:
     try:
         return Datapath(_file(layout).read_text(encoding="ascii").strip())
     except OSError, ValueError:
-        # Older agents wrote no file, but the options of their ovs-vswitchd reveal the userspace datapath.
-        running = daemon.find(daemons.vswitchd(layout, Datapath.NETDEV))
-    if running is None:
         return None
-    try:
-        words = daemon.read_small_file(f"/proc/{running.pid}/cmdline").split("\0")
-    except OSError:
-        return None
-    return Datapath.NETDEV if daemons.USERSPACE_ONLY in words else None
 
 
 async def _wanted(setting: str) -> Datapath:

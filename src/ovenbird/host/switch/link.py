@@ -50,15 +50,6 @@ async def has_checksum_offload(interface: str, enter: tuple[str, ...] = ()) -> b
     return "tx-checksumming: on" in await run(*enter, "ethtool", "--show-offload", interface)
 
 
-async def is_given_to_userspace(interface: str) -> bool:
-    """Return whether the kernel drops all packets that arrive on an interface."""
-    try:
-        await run("nft", "list", "chain", "netdev", NFT_TABLE, f"on-{interface}")
-    except CommandFailed:
-        return False
-    return True
-
-
 async def keep_in_userspace(*interfaces: str) -> tuple[str, ...]:
     """Restore the drop rule of interfaces that have lost it, and return those interfaces."""
     listed = json.loads(await run("nft", "-j", "list", "chains", "netdev"))["nftables"]

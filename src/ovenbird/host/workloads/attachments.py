@@ -228,7 +228,7 @@ class Attachments:
         port, wanted = workload.port, workload.settings
         has_address = wanted.address in inside.addresses and wanted.mac == inside.mac
         if had is None and has_address and await namespace.default_gateway(port) == wanted.gateway:
-            self._record.set_up(port, wanted)  # already configured by an older version
+            self._record.set_up(port, wanted)  # the agent has exited before it recorded that
             return ""
         instead_of = next(iter(inside.addresses), "")
         if had is not None and had.address in inside.addresses:

@@ -11,7 +11,8 @@ from typing import Any
 
 from ovenbird.model.addresses import format_address, parse_address, parse_mac
 from ovenbird.model.errors import OvenbirdError, Refused
-from ovenbird.model.objects.kinds import KINDS, Assigned, Declared, Key, Network, Port, Router
+from ovenbird.model.objects.kinds import Assigned, Declared, Key, Network, Port, Router
+from ovenbird.model.objects.stored import stored_spec
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
@@ -179,7 +180,7 @@ def _object(key: Key, rows: Mapping[Key, Mapping[str, Any]]) -> Declared | None:
     if row is None:
         return None
     try:
-        spec = KINDS[key.kind].model_validate_json(row["spec"])
+        spec = stored_spec(key.kind, row["spec"])
         stored = json.loads(row["assigned"] or "{}")
         assigned = Assigned(address=_address(stored.get("address")), mac=_mac(stored.get("mac")))
     except (ValueError, AttributeError) as error:

@@ -33,7 +33,7 @@ class MarkWatch:
             await asyncio.Event().wait()
 
     async def changes(self) -> AsyncIterator[dict[str, str]]:
-        """Yield the values by key, at first and after each change. While a host is older, requests are marks too."""
+        """Yield the values by key, at first and after each change."""
         replica = self._replica
         async for _ in replica.changes():
             requests = {row["key"]: row["value"] for row in replica.table("Request").values()}

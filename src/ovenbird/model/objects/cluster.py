@@ -5,6 +5,7 @@ Each field is validated on its own. Rules that involve several fields are in `mo
 
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
@@ -13,7 +14,7 @@ from ovenbird.model.addresses import parse_address, parse_mac
 from ovenbird.model.cluster import GATEWAY_BOUNDS, MAX_PROBE_MS, SB_PROBE_MS, Bfd, GatewaySettings
 from ovenbird.model.input.spellings import Spelling
 from ovenbird.model.names import Name, Physnet
-from ovenbird.model.objects.spec import if_used
+from ovenbird.model.objects.spec import since
 
 MAX_TIMER_MS = 2**31 - 1
 """ovn-controller reads its timers as C integers."""
@@ -118,9 +119,9 @@ class GatewayFields(Fields):
     """Upper limit of the doubled hold-down time, in seconds."""
     lost_after_s: int = _bounded("lost_after_s")
     """Seconds after which a gateway that has not been healthy gets the lowest priority wherever it is a standby."""
-    arp_frames_per_s: int = _bounded("arp_frames_per_s", if_used)
+    arp_frames_per_s: int = _bounded("arp_frames_per_s", partial(since, "0.2.0"))
     """ARP and neighbor discovery frames per second that an idle gateway may send on each uplink."""
-    move_on_loss: bool = if_used(False, strict=True)
+    move_on_loss: bool = since("0.2.0", False, strict=True)
     """Whether routers leave a gateway that loses some of their packets. Set it only if no link is ever full."""
 
 
@@ -153,7 +154,7 @@ class HostSettings(Fields):
 
     address: Annotated[str, AfterValidator(_checked_address)]
     """IPv4 address of the host for database connections and the API, and by default for tunnels."""
-    tunnel_address: Annotated[str, AfterValidator(_checked_address_or_empty)] = if_used("")
+    tunnel_address: Annotated[str, AfterValidator(_checked_address_or_empty)] = since("0.2.0", "")
     """IPv4 address of the host in a separate tunnel network. Defaults to `address`."""
     roles: tuple[Annotated[str, Spelling.KEYWORD], ...]
     """Roles of the host: one or more of central, gateway and compute."""
@@ -167,23 +168,23 @@ class HostSettings(Fields):
     """For a gateway: its share of the active routers, relative to the other gateways."""
     bgp: BgpFields | None = None
     """For a gateway: BGP settings for the physical networks that it reaches by routing."""
-    chassis: OvnName = if_used("", max_length=64)
+    chassis: OvnName = since("0.2.0", "", max_length=64)
     """OVN chassis name (`system-id`). Defaults to the host's name, and is fixed once the host has joined."""
-    hostname: OvnName = if_used("", max_length=253)
+    hostname: OvnName = since("0.2.0", "", max_length=253)
     """Hostname of the chassis in SB, by which Neutron and Nova know the host. Defaults to the host's name."""
-    bridges: dict[Physnet, Bridge] = if_used({})
+    bridges: dict[Physnet, Bridge] = since("0.2.0", {})
     """Names of the uplinks' provider bridges, e.g. {ext: br-ex}. The default is br-PHYSNET."""
-    bridge_mappings: dict[Physnet, Bridge] = if_used({})
+    bridge_mappings: dict[Physnet, Bridge] = since("0.2.0", {})
     """Additional entries for `ovn-bridge-mappings`. Ovenbird neither creates nor checks these bridges."""
-    cms_options: tuple[Annotated[str, AfterValidator(_checked_cms_option)], ...] = if_used(())
+    cms_options: tuple[Annotated[str, AfterValidator(_checked_cms_option)], ...] = since("0.2.0", ())
     """Additional entries for `ovn-cms-options`, e.g. [enable-chassis-as-extport-host]."""
-    chassis_macs: dict[Physnet, Annotated[str, AfterValidator(parse_mac)]] = if_used({})
+    chassis_macs: dict[Physnet, Annotated[str, AfterValidator(parse_mac)]] = since("0.2.0", {})
     """Entries for `ovn-chassis-mac-mappings`. They replace the addresses that Ovenbird derives."""
-    monitor_all: bool = if_used(False)
+    monitor_all: bool = since("0.2.0", False)
     """`ovn-monitor-all`. It is always on for a gateway."""
-    sb_probe_ms: int = if_used(SB_PROBE_MS, ge=0, le=MAX_TIMER_MS)
+    sb_probe_ms: int = since("0.2.0", SB_PROBE_MS, ge=0, le=MAX_TIMER_MS)
     """`ovn-remote-probe-interval`: ovn-controller's inactivity probe for SB. 0 disables it."""
-    wait_before_clear_ms: int = if_used(0, ge=0, le=MAX_TIMER_MS)
+    wait_before_clear_ms: int = since("0.2.0", 0, ge=0, le=MAX_TIMER_MS)
     """`ovn-ofctrl-wait-before-clear`: how long a restarted ovn-controller keeps the existing flows."""
 
 
@@ -203,7 +204,7 @@ class ClusterSettings(Fields):
     """MTU of the network that carries the tunnels. With `ipsec`, that network needs 37 bytes more."""
     election_timer_ms: Annotated[int, Field(ge=100, le=600000)] = 1000
     """Raft election timer in milliseconds: the minimum time before the databases elect a new leader."""
-    inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = if_used(0)
+    inactivity_probe_ms: Annotated[int, Field(ge=0, le=MAX_PROBE_MS)] = since("0.2.0", 0)
     """With Raft: the minimum inactivity probe of the NB and SB servers, in milliseconds."""
     timers: Literal["conservative", "normal", "fast"] = "normal"
     """BFD timer preset, which determines how quickly a failed gateway is detected."""
@@ -225,7 +226,7 @@ class ClusterSettings(Fields):
     """With active-backup on two hosts: the address of the witness (quorum device). Set by `ovenbird host witness`."""
     accepted_risk: Literal["", "two-actives"] = ""
     """With active-backup: "two-actives" accepts the risk of split brain on two hosts without a witness or fencing."""
-    manage_foreign_routers: bool = if_used(False)
+    manage_foreign_routers: bool = since("0.2.0", False)
     """Whether Ovenbird fails over, drains and moves the routers of other systems, such as Neutron and Incus."""
     connection_replication: Literal["planned", "continuous", "off"] = Field(
         default="planned", exclude_if=lambda value: value == "planned"

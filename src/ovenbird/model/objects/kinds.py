@@ -29,7 +29,7 @@ from ovenbird.model.objects.load_balancers import BalancedPort, LoadBalancer, Ta
 from ovenbird.model.objects.qos import Qos
 from ovenbird.model.objects.router_external import RouterExternal
 from ovenbird.model.objects.security_groups import GroupNames, GroupRules
-from ovenbird.model.objects.spec import Spec, if_used
+from ovenbird.model.objects.spec import Spec, since
 
 __all__ = [
     "CLUSTER_KINDS",
@@ -91,7 +91,7 @@ class ExternalNetwork(Spec):
     """IPv6 prefix of the network, for dual stack. Must be a /64."""
     gateway6: NextHop6 | None = None
     """IPv6 address of the upstream router: a link-local address, or an address in `cidr6`."""
-    monitors: tuple[Hop, ...] | None = if_used(None)
+    monitors: tuple[Hop, ...] | None = since("0.2.0", None)
     """Up to four outside addresses that reply to ping. Gateways probe them to verify that they forward IP traffic.
 
     A gateway works if any address of a family replies. Defaults to the upstream router, or to the BGP neighbors of a
@@ -205,14 +205,8 @@ class RouterGateways(Spec):
     """
     active: Annotated[int, Field(ge=2, le=5)] | None = None
     """Number of gateways that are active at the same time. Only for mode "active-active"; defaults to 2."""
-    failover: Literal["bfd", "controller"] | None = if_used(None)
-    """What moves a gateway port after a failure. Only for mode "active-active". A change breaks connections once.
-
-    "bfd": OVN, as in mode "active-standby".
-    "controller": the controller, as in mode "gateway-router". Earlier versions created only such routers.
-
-    If unset, a router keeps what it has, and a new one gets "bfd" once all hosts support it.
-    """
+    failover: Literal["bfd"] | None = since("0.2.0", None)
+    """What moves a gateway port after a failure. Only for mode "active-active", in which it is always OVN's BFD."""
     count: Annotated[int, Field(ge=1, le=5)] = 5
     """Maximum number of gateways for each gateway port, including standbys."""
     zones: tuple[Name, ...] = ()
@@ -291,7 +285,7 @@ class Router(Spec):
     """Gateway selection and failover settings."""
     routes: tuple[Route, ...] = ()
     """Static routes. The default route through the external network's gateway is added automatically."""
-    max_connections: int | None = if_used(None, ge=1, le=2**31, strict=True)
+    max_connections: int | None = since("0.2.0", None, ge=1, le=2**31, strict=True)
     """Limit on the connections through the router's NAT and load balancers, on each host. Unlimited by default."""
 
     @model_validator(mode="before")
@@ -354,7 +348,7 @@ class Port(Spec):
     """SecurityGroups of the port. Defaults to those of the network. With "none", all traffic is allowed."""
     qos: Qos | None = None
     """Rate limits and DSCP marking for all traffic of the workload."""
-    max_connections: int | None = if_used(None, ge=1, le=2**31, strict=True)
+    max_connections: int | None = since("0.2.0", None, ge=1, le=2**31, strict=True)
     """Limit on the workload's connections, in both directions together. Unlimited by default."""
     holders: tuple[Name, ...] = ()
     """Makes this port a virtual IP (VRRP, keepalived): the Ports in the same network that may hold its address.
@@ -443,7 +437,7 @@ class Assigned:
     LoadBalancer with a health check: "NETWORK ADDRESS", the probe source address in each network of its targets.
     """
     bfd_failover: bool = False
-    """Whether an active-active Router has distributed gateway ports. Stored only if true: older hosts reject it."""
+    """Whether a Router is active-active, and has been converted if it is old (`controller.store.migration`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

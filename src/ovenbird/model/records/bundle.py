@@ -21,7 +21,7 @@ class LogRequest(HostRequest):
 
     hosts: tuple[str, ...]
     send_to: str = ""
-    """The central host that receives the logs. Without one, and from older agents, they are in the host report."""
+    """The central host that receives the logs. Without one, they are in the host report."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,8 +1,8 @@
 """The keys of all marks: the cluster's flags and small records, each a string under a key (ADR 0044).
 
 Every agent monitors the map `Cluster.marks`, so it holds only what every host needs. All other marks are rows of the
-table `Record`, which hosts monitor by the column `reader`. While the schema or a central host is older than
-`TABLES_SCHEMA`, they are in the map too. A key starts with a colon, except that a write ID has a host name.
+table `Record`, which hosts monitor by the column `reader`. A key starts with a colon, except that a write ID has a host
+name.
 """
 
 import re
@@ -11,11 +11,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
-from ovenbird.model.versions import as_numbers
-
 TABLE = "Record"
-TABLES_SCHEMA = "1.9.0"
-"""The first schema with the tables `Record` and `Request`."""
 CENTRAL_AGENTS = ":central"
 """`Record.reader` of the rows that the agents of all central hosts monitor."""
 
@@ -50,19 +46,14 @@ FLOW_COUNTS_MARK = ":flow-counts"
 IPSEC_CHECK_MARK = ":ipsec-check"
 LOGS_MARK = ":logs"
 
-OLD_CONVERSION_MARK = ":databases"
-OLD_RENEWALS_MARK = ":renew"
-
 
 class Readers(Enum):
     """Who monitors a mark, which decides where it is stored."""
 
     ALL = auto()
     """Every agent, in `Cluster.marks`."""
-    OLDER = auto()
-    """Older versions, in `Cluster.marks`."""
     ADDRESSED = auto()
-    """The agents that a request addresses: in the table `Request`, or in `Cluster.marks` if one of them is older."""
+    """The agents that a request addresses: in the table `Request`."""
     CONTROLLERS = auto()
     """Only the API and the controller, which monitor all of `Record`."""
     CENTRALS = auto()
@@ -115,8 +106,6 @@ KINDS = (
     MarkKind(FLOW_COUNTS_MARK, Readers.ADDRESSED, "Flows whose counters hosts should report"),
     MarkKind(IPSEC_CHECK_MARK, Readers.ADDRESSED, "Hosts that should check whether they can use IPsec"),
     MarkKind(LOGS_MARK, Readers.ADDRESSED, "Hosts that should send their logs"),
-    MarkKind(OLD_CONVERSION_MARK, Readers.OLDER, "A database conversion that an older version has begun"),
-    MarkKind(OLD_RENEWALS_MARK, Readers.OLDER, "Certificates that older agents should renew"),
 )
 WRITE_ID = MarkKind("", Readers.CONTROLLERS, "The ID of the latest write through a central host", "NAME")
 _BY_KEY = {kind.key: kind for kind in KINDS}
@@ -127,16 +116,11 @@ def reader_of(key: str) -> str | None:
     """Return `Record.reader` for a key, or None if it is never stored there, or is of a newer version."""
     prefix = _PREFIX.match(key)
     kind = WRITE_ID if prefix is None else _BY_KEY.get(prefix[0])
-    if kind is None or kind.readers in (Readers.ALL, Readers.OLDER, Readers.ADDRESSED):
+    if kind is None or kind.readers in (Readers.ALL, Readers.ADDRESSED):
         return None
     if kind.readers is Readers.HOST:
         return key.removeprefix(kind.key)
     return CENTRAL_AGENTS if kind.readers is Readers.CENTRALS else ""
-
-
-def reads_tables(reported_schema: str | None) -> bool:
-    """Whether an agent that reports this `reads_schema` monitors the tables `Record` and `Request`."""
-    return as_numbers(reported_schema or "") >= as_numbers(TABLES_SCHEMA)
 
 
 def agent_conditions(host: str, *, is_central: bool) -> list[tuple[str, str, str]]:
@@ -145,6 +129,6 @@ def agent_conditions(host: str, *, is_central: bool) -> list[tuple[str, str, str
 
 
 def all_marks(clusters: Iterable[Mapping[str, Any]], records: Iterable[Mapping[str, Any]]) -> dict[str, str]:
-    """Return the marks in rows of `Cluster` and `Record`. The map wins: only an older writer leaves a key in both."""
+    """Return the marks in rows of `Cluster` and `Record`."""
     in_map: Mapping[str, str] = next((row.get("marks", {}) for row in clusters), {})
     return {**{row["key"]: row["value"] for row in records}, **in_map}

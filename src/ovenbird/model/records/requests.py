@@ -1,4 +1,4 @@
-"""One-time requests to hosts, stored in the table `Request`, or in `Cluster.marks` for older hosts.
+"""One-time requests to hosts, stored in the table `Request`.
 
 A request exists only while a client waits for the results, which hosts return in their host reports.
 """

@@ -375,11 +375,11 @@ class HostFacts:
     outside: AnnouncementsReport = field(default_factory=AnnouncementsReport)
     strain: CpuPressureReport = field(default_factory=CpuPressureReport)
     certificate: CertificateReport | None = None
-    """None if the databases use plain TCP, and from agents of 0.1."""
+    """None if the databases use plain TCP."""
     reads_schema: str | None = None
-    """The newest Ovenbird database schema that the agent supports. Before 1.9.0, only central hosts report it."""
+    """The newest Ovenbird database schema that the agent supports."""
     access: AccessReport | None = None
-    """None on a host that is not central, in a cluster without per-host certificates, and from older agents."""
+    """None on a host that is not central, and in a cluster without per-host certificates."""
     acting: ActiveControllerReport | None = None
     """None unless the host runs the active controller."""
     echoes: EchoReport | None = None
@@ -387,12 +387,10 @@ class HostFacts:
     endpoint: EndpointReport | None = None
     """Present only while a new tunnel address is checked."""
     reads_tunnel_address: bool = False
-    """False from older agents, which reject a configuration with that field."""
     reads_router_failover: bool = False
-    """False from older agents, which cannot read an active-active router that fails over by BFD."""
     reads_move_on_loss: bool = False
-    """False from older agents, which reject a configuration with that field."""
     reads_ipsec: bool = False
+    """Without these four, a central host of version 0.2.0 refuses the fields that they name."""
     is_isolated: bool = False
     """Whether a gateway has lost all its tunnels, or still holds back its traffic after that."""
     is_offloaded: bool = False
@@ -413,13 +411,13 @@ class HostFacts:
     guest_macs: Mapping[str, str] = field(default_factory=dict)
     """Port -> MAC address of the guest that is plugged into it, if libvirt provides it."""
     workloads: WorkloadsReport | None = None
-    """None on a host that is not a chassis, and from older agents."""
+    """None on a host that is not a chassis."""
     tunnels: TunnelsReport | None = None
-    """None on a host that is not a chassis, and from older agents."""
+    """None on a host that is not a chassis."""
     addresses: AddressesReport | None = None
-    """None on a host that is not a chassis, and from older agents."""
+    """None on a host that is not a chassis."""
     replication: ReplicationReport | None = None
-    """None on a host that is not a gateway, if connections are not replicated, and from older agents."""
+    """None on a host that is not a gateway, and if connections are not replicated."""
     heartbeat_locks: str | None = None
     """"held" while a lock replaces this host's heartbeats; "watched" on a central host that understands that."""
     tasks: Mapping[str, TaskReport] = field(default_factory=dict)
@@ -446,9 +444,9 @@ class HostFacts:
     flow_based_tunnels: str | None = None
     """The key of `Open_vSwitch.external_ids` that enables them, if one does."""
     backups: BackupReport | None = None
-    """None on a host that is not central, and from older agents."""
+    """None on a host that is not central."""
     usage: UsageReport | None = None
-    """None on a host that is not a chassis, and from older agents."""
+    """None on a host that is not a chassis."""
     no_priority: str | None = None
     """Why the daemons have no precedence over other processes that want the CPUs."""
     ignores_cluster_file: bool = False

@@ -164,15 +164,6 @@ class RotateCa(ClusterWideProcedure):
             return False
         return self._is_best_executor(self._rotation(operation).new)
 
-    def unrecorded(self) -> Operation | None:
-        """Return the rotation that an older version began on this host, or on a host that was removed since."""
-        mark = self._unfinished()
-        if mark is None or mark.operation:
-            return None
-        resumed = self._resumed(mark)
-        is_orphaned = not self.is_central(mark.at) and self._is_best_executor(resumed.checkpoint["new"])
-        return resumed if mark.at == self.service.node or is_orphaned else None
-
     def _is_best_executor(self, new: str) -> bool:
         """Whether this host has the key of the new CA, or has that of the old one while no host has the new one."""
         reported = reported_certificates(self.service)

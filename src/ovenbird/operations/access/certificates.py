@@ -1,6 +1,5 @@
 """Lists the host certificates that agents report, and asks agents to renew them."""
 
-import json
 import time
 from collections.abc import Collection, Mapping
 
@@ -8,9 +7,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.marks import propose_marks
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import Problem, Refused, Timeout
-from ovenbird.model.records.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
+from ovenbird.model.records.marks import RENEWAL_MARK
 from ovenbird.model.reports.facts import CertificateReport
-from ovenbird.model.untrusted_json import read_object
 from ovenbird.operations.records import Records, unknown_host
 from ovenbird.plan.operations.progress import Requirements
 from ovenbird.plan.status.certificates import rejoin_hint, remaining_validity_s
@@ -89,13 +87,5 @@ def check_can_renew(service: ControllerService, hosts: Collection[str]) -> None:
 def _propose_renewal(service: ControllerService, wanted: Mapping[str, str]) -> Proposal[None]:
     """Propose a renewal request, keeping the pending requests for other hosts."""
     state = service.store.state
-    if not state.keeps_marks:
-        raise Refused(
-            "the schema of the Ovenbird database is too old to store renewal requests",
-            code="older_database",
-            hint="certificates are still renewed automatically when a third of their lifetime is left",
-        )
-    changes = {RENEWAL_MARK + host: serial for host, serial in wanted.items() if state.hosts_read_tables([host])}
-    if older := {host: serial for host, serial in wanted.items() if RENEWAL_MARK + host not in changes}:
-        changes[OLD_RENEWALS_MARK] = json.dumps({**read_object(state.marks.get(OLD_RENEWALS_MARK, "")), **older})
+    changes = {RENEWAL_MARK + host: serial for host, serial in wanted.items()}
     return propose_marks(state, changes, f"requested certificate renewal for {', '.join(wanted)}")

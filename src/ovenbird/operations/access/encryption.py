@@ -214,17 +214,6 @@ class EnableTls(ClusterWideProcedure):
         is_able = self._has_ca_key() or not any(one.signs for one in others)
         return is_able and not self.is_central(operation.executor)
 
-    def unrecorded(self) -> Operation | None:
-        """Return the migration that an older version began on this host, or on a host that was removed since."""
-        cluster, offer = self.service.cluster, self._offer()
-        if not cluster.declared or (offer is None and not cluster.unencrypted) or not self._has_ca_key():
-            return None
-        if any(each.kind is self.kind for each in self.records.all()):  # it was ended by force
-            return None
-        # Until there is a mark, only the first host has the CA key.
-        is_mine = offer is None or offer.at == self.service.node or not self.is_central(offer.at)
-        return self._resumed() if is_mine and not (offer is not None and offer.operation) else None
-
     def _resumed(self) -> Operation:
         offer, hosts = self._offer(), [host.name for host in self.service.cluster.hosts]
         earlier = {"hosts": [*hosts, *offer.removed], "restarted": list(offer.restarted)} if offer else {}

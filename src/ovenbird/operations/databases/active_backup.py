@@ -61,7 +61,7 @@ def _read_blocker(layout: Layout) -> PromotionBlocker | None:
         return PromotionBlocker(why="its agent has no information about the other hosts")
     if not (text := layout.databases_held.read_text()):
         return None
-    return from_json(PromotionBlocker, read_object(text) or {"why": text})  # an older agent wrote only the sentence
+    return from_json(PromotionBlocker, read_object(text))
 
 
 def _replica_member(member: Member, report: MemberReport) -> Member:

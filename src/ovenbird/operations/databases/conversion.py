@@ -6,18 +6,15 @@ from dataclasses import replace
 
 from ovenbird.central.backups.backups import Backups
 from ovenbird.central.databases.probes import first_unsettled_member, probe_members
-from ovenbird.controller.store.marks import drop_mark
 from ovenbird.install.system_setup import install, missing
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
 from ovenbird.model.manifests.documents import Document
-from ovenbird.model.records.marks import OLD_CONVERSION_MARK
 from ovenbird.model.records.operations import Activity, Kind, Operation, State
 from ovenbird.model.replies import Progress
 from ovenbird.operations.cluster_wide import (
-    ANNOUNCED,
     COMMITTED,
     RESTARTING,
     TO_DECLARED_HOSTS,
@@ -42,7 +39,6 @@ from ovenbird.plan.operations.conversion import (
     RestoreCentralRole,
     conversion_problems,
     next_step,
-    unrecorded_conversion,
     with_central_role,
     with_model,
 )
@@ -62,7 +58,9 @@ class ConvertDatabases(ClusterWideProcedure):
         await service.store.ready(READY_S)
         if not service.cluster.declared:
             raise _cluster_file_error(service.cluster)
-        cluster, checked, running = declared_cluster(service), self.records.hosts(), await self._running()
+        cluster, checked, running = declared_cluster(service), self.records.hosts(), self.open_operation()
+        if running is not None and running.state is State.ABORTING:
+            self.records.check_conflicts(Activity.CONVERT)
         hosts = _conversion(running).hosts if running else tuple(host.name for host in cluster.centrals)
         wanted = Conversion(to=to, at=service.node, hosts=hosts, address=address, accepted_risk=accepted_risk)
         if running is not None and running.is_same_request(_request(wanted)):
@@ -80,16 +78,6 @@ class ConvertDatabases(ClusterWideProcedure):
         if running is not None:
             return await self._reverse(running, wanted)
         return await self.records.start(_request(wanted), checked=checked)
-
-    async def _running(self) -> Operation | None:
-        """Return the running conversion, after recording one that an older version began. Raises Refused."""
-        running, old = self.open_operation(), unrecorded_conversion(self.service.store.state.marks)
-        if running is None and old is not None:
-            self.check_not_begun_elsewhere(_request(old), old.at)
-            return await self.records.start(self._resumed(old), is_adopted=True)
-        if running is not None and running.state is State.ABORTING:
-            self.records.check_conflicts(Activity.CONVERT)
-        return running
 
     def _check_reversal(self, running: Operation, wanted: Conversion) -> None:
         change, at = _conversion(running), running.executor
@@ -134,11 +122,7 @@ class ConvertDatabases(ClusterWideProcedure):
 
     async def advance(self, operation: Operation) -> Step:
         """Run the next step. After an abort, the target is the current model, so hosts only get their role back."""
-        store, cluster, change = self.service.store, declared_cluster(self.service), _conversion(operation)
-        if OLD_CONVERSION_MARK in store.state.marks:
-            await store.write(
-                lambda: drop_mark(store.state, OLD_CONVERSION_MARK, f"continuing as operation {operation.id}")
-            )
+        cluster, change = declared_cluster(self.service), _conversion(operation)
         if cluster != self.service.cluster:
             return RESTARTING
         if operation.state is State.ABORTING:
@@ -215,18 +199,6 @@ class ConvertDatabases(ClusterWideProcedure):
         """Wait for an executor that is only down, because the databases need all their members."""
         is_untouched = operation.state is State.ABORTING and not has_begun(operation)
         return is_untouched or not self.is_central(operation.executor)
-
-    def unrecorded(self) -> Operation | None:
-        """Return the conversion that an older version began on this host, or on a host that was removed since."""
-        old = unrecorded_conversion(self.service.store.state.marks)
-        if old is None or (old.at != self.service.node and self.is_central(old.at)):
-            return None
-        return self._resumed(old)
-
-    def _resumed(self, old: Conversion) -> Operation:
-        request, is_converted = _request(old), declared_cluster(self.service).databases == old.to
-        progress = {"backup_rows": dict(old.had), ANNOUNCED: "", COMMITTED: is_converted}
-        return replace(request, checkpoint={**request.checkpoint, **progress})
 
 
 def _request(change: Conversion) -> Operation:

@@ -22,6 +22,7 @@ from ovenbird.central.raft.log import RaftLog, read_log
 from ovenbird.central.raft.peer_reports import CONNECT_TIMEOUT_S, read_peer_reports
 from ovenbird.central.raft.resync import advance_past, reload_clients
 from ovenbird.controller.store import event_log, history
+from ovenbird.controller.store.marks import overwrite_marks
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json, to_json
@@ -186,8 +187,7 @@ class Losses:
         )
         txn = Transaction("report lost changes")
         txn.wait(event_log.TABLE, where=[("text", "==", loss.text)], columns=["kind"], rows=[])
-        # The map works with every schema. The active controller moves the mark to its row.
-        txn.mutate("Cluster", "marks", "insert", {loss.mark: loss.to_text()}, where=[])
+        overwrite_marks(txn, {loss.mark: loss.to_text()})
         event_log.append(txn, [event_log.system_event(CHANGES_LOST, name, loss.text, name, int(1000 * now_s))], ())
         txn.commit_durably()
         is_recorded = True

@@ -1,7 +1,7 @@
 """`db restart` and `db move-leader`, and the same steps inside other operations.
 
 Only a host's own agent can control its servers. The executor therefore posts a request for that host
-(`operations.databases.worker`), which older agents understand too, and follows its progress.
+(`operations.databases.worker`), and follows its progress.
 """
 
 import time
@@ -17,7 +17,6 @@ from ovenbird.controller.records.maintenance import (
     propose_request,
 )
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.clock import is_pending
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.model.layout import Layout
@@ -31,8 +30,6 @@ from ovenbird.plan.operations.progress import Failed, Finished, Step, Waiting
 
 READY_S = 4.0
 ALL_DATABASES = tuple(database.short for database in Database)
-_OWN_PREFIX = "op-"
-"""Starts the ID of each request that belongs to an operation. Other requests come from older versions."""
 
 
 async def check_maintenance(
@@ -75,12 +72,11 @@ async def maintenance_step(
         except (Refused, Timeout) as error:
             return Failed(error.to_json())
     store, request = service.store, latest_request(service.store.state)
-    if request is None or request.id not in (key, f"{_OWN_PREFIX}{key}"):
+    request_id = f"op-{key}"
+    if request is None or request.id != request_id:
         chosen = tuple(name for name in ALL_DATABASES if not databases or name in databases)
         until_s = int(time.time() + STEP_S)
-        new = MaintenanceRequest(
-            id=f"{_OWN_PREFIX}{key}", host=host, restarts=restarts, databases=chosen, until_s=until_s
-        )
+        new = MaintenanceRequest(id=request_id, host=host, restarts=restarts, databases=chosen, until_s=until_s)
         try:
             await store.write(lambda: propose_request(store.state, new, time.time()))
         except Refused as error:
@@ -149,16 +145,6 @@ class Maintenance(Procedure):
         """Skip the databases whose turn has not come."""
         await cancel_maintenance(self.service, operation)
         return Finished("the remaining databases were skipped")
-
-    def unrecorded(self) -> Operation | None:
-        """Return the request that an older version has posted for this host."""
-        old = latest_request(self.service.store.state)
-        if old is None or old.id.startswith(_OWN_PREFIX) or old.is_over or not is_pending(old.until_s, time.time()):
-            return None
-        is_known = any(each.checkpoint.get("request") == old.id for each in self.records.all())
-        if old.host != self.service.node or is_known:
-            return None
-        return replace(_request(old.host, old.databases, restarts=old.restarts), checkpoint={"request": old.id})
 
 
 def _request(host: str, databases: Collection[str], *, restarts: bool) -> Operation:

@@ -123,7 +123,7 @@ class RaftMembers:
             await self.check_can_transfer_leadership(host, tuple(Database))
 
     async def _transfer_from(self, host: Host) -> None:
-        if not self._service.store.state.keeps_marks or not (led := await self._led_by(host, tuple(Database))):
+        if not (led := await self._led_by(host, tuple(Database))):
             return
         key, waiting = uuid4().hex, ""
         async for _ in async_attempts(TRANSFER_S, POLL_S):

@@ -12,6 +12,7 @@ from dataclasses import replace
 from ovenbird.controller.events import HOST_UPGRADED
 from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.store.marks import drop_mark, put_mark
+from ovenbird.controller.store.migration import unconverted_routers
 from ovenbird.controller.store.records import NodeRecord
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Problem, Refused
@@ -23,7 +24,6 @@ from ovenbird.operations.databases.maintenance import cancel_maintenance, check_
 from ovenbird.operations.records import unknown_host
 from ovenbird.operations.runner import Procedure
 from ovenbird.plan.capabilities import untested_releases
-from ovenbird.plan.northbound.reply_routes import former_policies
 from ovenbird.plan.operations.conflicts import conflict_error, conflicting
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Step, Waiting
 from ovenbird.plan.operations.upgrade import (
@@ -99,16 +99,10 @@ class HostUpgrade(Procedure):
             "next": next((one.host.name for one in behind), None),
             "under_way": {"host": current.host, "stage": stage_of(current, now).value} if current and now else None,
             "warnings": list(untested_releases(versions[OVN], versions[OVS])),
-            "rerouted": self._rerouted(),
+            "rerouted": sorted(each.name for each in unconverted_routers(self.service.store.inventory)),
             "way_back": rollback_note(),
             "ovn_path": ovn_path(hosts),
         }
-
-    def _rerouted(self) -> list[str]:
-        """Return the routers whose connections will change their gateway port under a controller of this version."""
-        policies = self.service.nb.index.rows("Logical_Router_Policy")
-        routers = sorted(self.service.store.inventory.of_kind("Router"))
-        return [router for router in routers if not policies.keys().isdisjoint(former_policies(router))]
 
     async def request(self, name: str, *, again: bool, dry_run: bool, force: bool) -> Operation | UpgradeStage:
         """Start to prepare a host, or return its current stage. Raises Refused with all blockers."""
@@ -139,8 +133,6 @@ class HostUpgrade(Procedure):
     async def open_for(self, name: str) -> Operation | None:
         """Return the open upgrade of a host."""
         await self.service.store.ready(READY_S)
-        if (old := self.unrecorded()) is not None:
-            await self.records.start(old, is_adopted=True)
         found = (each for each in self.records.all() if each.is_open and each.is_same_request(_request(name)))
         return next(found, None)
 
@@ -153,7 +145,7 @@ class HostUpgrade(Procedure):
         if "round" not in operation.checkpoint:
             return await self._begin(operation, one, mark)
         if mark is None or mark.host != operation.host:
-            raise Refused(f"the {operation.title} was aborted through a host of an older version", code="aborted")
+            raise Refused(f"the {operation.title} was aborted", code="aborted")
         if is_prepared(operation) or mark.ended_s or one.boot_id != mark.boot_id:
             return await self._await_return(one, mark)
         try:
@@ -177,11 +169,6 @@ class HostUpgrade(Procedure):
             await self._undrain(mark)
             await store.write(lambda: drop_mark(store.state, UPGRADE_MARK, f"returned {mark.host} to service"))
         return Finished(f"{operation.host} is back in service")
-
-    def unrecorded(self) -> Operation | None:
-        """Return the upgrade that an older version has started."""
-        mark = self._mark()
-        return _request(mark.host) if mark is not None and not mark.ended_s and not mark.operation else None
 
     async def _begin(self, operation: Operation, one: HostUpgradeState, mark: Upgrading | None) -> Step:
         store, name = self.service.store, operation.host

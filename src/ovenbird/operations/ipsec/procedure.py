@@ -47,9 +47,7 @@ class SwitchIpsec(ClusterWideProcedure):
         if target is IpsecStage.ON:
             problems = list(cluster_problems(cluster, chassis, self.service.sb.chassis()))
             problems += () if force or stage.encrypts else await self._guest_problems()
-            self.records.require(
-                Requirements(reporting=[host.name for host in cluster.hosts]), problems + self._older()
-            )
+            self.records.require(Requirements(reporting=[host.name for host in cluster.hosts]), problems)
             self.records.require(Requirements(), await check_hosts() if stage is IpsecStage.OFF else ())
         elif not force:
             hint = "start it, or add --force, which cuts off the host's tunnels until its agent is back"
@@ -89,7 +87,7 @@ class SwitchIpsec(ClusterWideProcedure):
         since_ms = 1000 * (time.time() - LEASE_S)
         revisions = [event.revision for event in store.state.events if event.revision and event.at_ms > since_ms]
         earlier = []
-        if revisions and store.keeps_history:
+        if revisions:
             key = Key("Cluster", self.service.cluster.name)
             earlier = await history.earlier_values(store.client, key, min(revisions), timeout_s=READY_S)
         recent_mtu = max([mtu, *(one.spec.underlay_mtu for one in earlier if isinstance(one.spec, Settings))])
@@ -106,10 +104,3 @@ class SwitchIpsec(ClusterWideProcedure):
 
     def _chassis(self) -> dict[str, HostFacts | None]:
         return {host.name: self._facts(host.name) for host in self.service.cluster.hosts if host.is_chassis}
-
-    def _older(self) -> list[Problem]:
-        return [
-            Problem(message="its Ovenbird is too old for IPsec", kind="Host", name=host.name, hint="upgrade it first")
-            for host in self.service.cluster.hosts
-            if (facts := self._facts(host.name)) is not None and not facts.reads_ipsec
-        ]

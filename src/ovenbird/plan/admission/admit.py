@@ -67,8 +67,6 @@ class AdmissionContext:
     host_vlans: Mapping[str, str] = field(default_factory=dict)
     """See `Site.host_vlans`."""
     foreign: ForeignAddresses = field(default_factory=dict)
-    offers_bfd: bool = True
-    """Whether all hosts support active-active routers that fail over by BFD."""
     is_backup: bool = False
     """Whether the objects are from a backup, which must not be refused for what the hosts lack."""
 
@@ -110,7 +108,7 @@ def admit(
     # fits.
     for key in sorted(changing, key=kind_order):
         spec, old = changing[key].spec, changing[key].was or base.get(key)
-        assigned = retained_assignment(old, spec, draft, offers_bfd=around.offers_bfd)
+        assigned = retained_assignment(old, spec, draft)
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
     reassigned = _release_stale_assignments(base, draft, changing, revision)
     found = Findings(draft, changing, is_backup=around.is_backup)

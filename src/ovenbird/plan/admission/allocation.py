@@ -64,12 +64,11 @@ def pool_of(external: ExternalNetwork) -> tuple[Range, ...]:
     return tuple(map(parse_range, external.pool)) or (Range(subnet.first, subnet.last),)
 
 
-def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView, *, offers_bfd: bool = True) -> Assigned:
+def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -> Assigned:
     """Return an object's assignment before allocation: what its spec requests, plus what it already had.
 
     An address that no longer fits, because the network, its cidr or its gateway has changed, is dropped and will be
     reallocated.
-    `offers_bfd` says whether all hosts support active-active routers that fail over by BFD.
     """
     had = old.assigned if old else _UNASSIGNED
     match spec:
@@ -87,20 +86,9 @@ def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView, *
             return Assigned(address=address, mac=had.mac, others=others)
         case Router(external=external) if external:
             addresses = _retained_router_addresses(old, spec, view)
-            bfd_failover = _has_bfd_failover(old, spec, offers_bfd=offers_bfd)
+            bfd_failover = spec.gateways.mode == ACTIVE_ACTIVE
             return Assigned(address=addresses[0], mac=had.mac, others=addresses[1:], bfd_failover=bfd_failover)
     return _UNASSIGNED
-
-
-def _has_bfd_failover(old: Declared | None, spec: Router, *, offers_bfd: bool) -> bool:
-    """Return whether an active-active router fails over by BFD. A change breaks connections, so it must be declared."""
-    if spec.gateways.mode != ACTIVE_ACTIVE:
-        return False
-    if spec.gateways.failover is not None:
-        return spec.gateways.failover == "bfd"
-    if old and isinstance(old.spec, Router) and old.spec.gateways.mode == ACTIVE_ACTIVE:
-        return old.assigned.bfd_failover
-    return offers_bfd
 
 
 def _retained_router_addresses(old: Declared | None, spec: Router, view: InventoryView) -> tuple[str, ...]:

@@ -212,11 +212,6 @@ def _by_load_balancer(
     if router is None or not isinstance(router.spec, Router):
         return
     is_external, is_spread = not is_internal(after, old), router.spec.gateways.mode == ACTIVE_ACTIVE
-    if is_external and is_spread and is_pinned(router):
-        names = {port for _, port, _ in was} ^ {port for _, port, _ in becomes}
-        if ports := [Key("Port", name) for name in sorted(names) if old.spec(Port, name)]:
-            yield "ports", f"the external connections of {first_few(ports)}, which change their gateway port"
-
     removed = {target for target in was - becomes if any(listener.port == target[0] for listener in after.ports)}
     if after.protocol == "tcp" and is_external and (outward := router.spec.external):
         # OVN translates replies only for the current targets, unless SNAT or a gateway router happens to do so too.

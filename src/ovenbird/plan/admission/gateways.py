@@ -26,7 +26,6 @@ from ovenbird.plan.objects.gateway_ports import (
     TRANSIT,
     gateway_port_count,
     has_edge_routers,
-    is_pinned,
 )
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
@@ -54,17 +53,6 @@ class GatewayChecks:
         for bound in sorted({bound for key in changing for bound in _affected_objects(base, self.view, key)}):
             if declared := self.view.get(bound):
                 self._check(declared)
-                self._check_failover(base.get(bound), declared)
-
-    def _check_failover(self, old: Declared | None, new: Declared) -> None:
-        """Warn if a new active-active router cannot have the usual failover yet."""
-        if not isinstance(new.spec, Router) or new.spec.gateways.mode != ACTIVE_ACTIVE:
-            return
-        was_active_active = old and isinstance(old.spec, Router) and old.spec.gateways.mode == ACTIVE_ACTIVE
-        if not was_active_active and is_pinned(new) and new.spec.gateways.failover is None:
-            message = "some hosts run an older version of Ovenbird, so only the controller will fail this router over"
-            hint = "upgrade all hosts, and then see `ovenbird docs gateway-modes#convert-an-active-active-router`"
-            self.found.warn(message, FieldRef(new.key, _MODE), hint=hint)
 
     def _check(self, declared: Declared) -> None:
         match declared.spec:

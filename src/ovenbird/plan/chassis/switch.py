@@ -176,23 +176,13 @@ class RemovePort:
 
 
 @dataclass(frozen=True, slots=True)
-class MovePort:
-    """Move a port to another bridge."""
-
-    from_uuid: str
-    to_uuid: str
-    port_uuid: str
-    name: str
-
-
-@dataclass(frozen=True, slots=True)
 class RemoveBridge:
     """Remove one of our bridges that is no longer needed."""
 
     uuid: str
 
 
-SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePort | MovePort | RemoveBridge
+SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePort | RemoveBridge
 
 
 def creates_link(step: SwitchStep) -> bool:
@@ -230,19 +220,6 @@ def parse_mappings(mappings: str) -> dict[str, str]:
     """Return the bridge of each physical network in `ovn-bridge-mappings`."""
     pairs = (pair.strip().partition(":") for pair in mappings.split(","))
     return {name: bridge for name, _, bridge in pairs if bridge}
-
-
-def sharing_a_bridge(mappings: str) -> list[str]:
-    """Return the physical networks whose VLAN Networks an earlier version mapped to the provider bridge."""
-    pairs = mappings.split(",")
-    names = (pair.partition(":")[0] for pair in pairs)
-    return [name for name in names if f"{vlan_physnet(name)}:{provider_bridge(name)}" in pairs]
-
-
-def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
-    """Return `ovn-bridge-mappings` with other bridges for some of its names."""
-    pairs = (pair.partition(":") for pair in mappings.split(","))
-    return ",".join(f"{name}:{bridges.get(name, bridge)}" for name, _, bridge in pairs)
 
 
 def usable_protocols(protocols: Iterable[str], bridge: str = "") -> frozenset[str]:
@@ -338,10 +315,6 @@ def _merged_mappings(wanted: WantedSwitch, view: SwitchView) -> str | None:
     present = view.external_ids.get(MAPPINGS, "")
     own = parse_mappings(wanted.external_ids[MAPPINGS] or "")
     own_bridges = {*own.values(), *(bridge.name for bridge in wanted.bridges)}
-    # An old mapping changes only together with its patch ports (`plan.chassis.vlans`).
-    for physnet in sharing_a_bridge(present):
-        if vlan_physnet(physnet) in own:
-            own[vlan_physnet(physnet)] = provider_bridge(physnet)
     mapped_before = view.external_ids.get(OWN_MAPPINGS, "").split(",")
     foreign = {
         physnet: bridge
@@ -410,8 +383,6 @@ def describe_steps(steps: Iterable[SwitchStep], view: SwitchView) -> str:
                 return f"port {step.port.name} of {bridges.get(step.bridge_uuid, '')}"
             case RemovePort():
                 return f"port {step.name} of {bridges.get(step.bridge_uuid, '')}"
-            case MovePort():
-                return f"port {step.name} of {bridges.get(step.to_uuid, '')}"
             case RemoveBridge():
                 return f"bridge {bridges.get(step.uuid, '')}"
         return f"settings {', '.join(sorted(step.keys))} of an interface"

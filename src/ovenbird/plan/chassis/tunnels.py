@@ -57,7 +57,7 @@ def due(tunnels: Mapping[str, Tunnel], this_round: int, watched: Collection[str]
         tunnel = tunnels[peer]
         if tunnel.losses >= FAILED_LOSSES:
             return True, False, tunnel.probed_round
-        # A peer that has never replied may be an older version, so it must not delay one that has stopped.
+        # A peer that has never replied may not be set up yet, so it must not delay one that has stopped.
         return False, not tunnel.has_worked, -tunnel.losses
 
     lossy = [peer for peer, tunnel in tunnels.items() if tunnel.losses and tunnel.is_used is not False]
@@ -113,7 +113,7 @@ def to_look_up(tunnels: Mapping[str, Tunnel], this_round: int) -> str | None:
 def faults(tunnels: Mapping[str, Tunnel]) -> tuple[TunnelFault, ...]:
     """Return the failed tunnels that are in use.
 
-    Those that never replied come last: the peer may be an older version.
+    Those that never replied come last: the peer may not be set up yet.
     """
     failed = sorted(
         (not (tunnel.has_worked or tunnel.path_mtu), peer, tunnel.path_mtu)

@@ -4,12 +4,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.objects.kinds import Router
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.replication import PortReplication
 from ovenbird.plan.diagnosis.topology import Severity, Weakness
-from ovenbird.plan.objects.gateway_ports import ACTIVE_ACTIVE, is_pinned
-from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.status.observation import Report
 from ovenbird.plan.status.reason import Note, StatusFinding, warning
 
@@ -50,21 +47,6 @@ def replication_findings(cluster: Cluster, kernel_hosts: Collection[str]) -> Ite
             message="if a gateway crashes, established connections through its NAT and load balancers break",
             hint=f"set `connection_replication: continuous` in the Cluster; {_DOCS}",
         )
-
-
-def conversion_findings(view: InventoryView) -> Iterator[Weakness]:
-    """Yield a finding for each active-active router that only the controller fails over."""
-    for router in view.of_kind("Router").values():
-        if isinstance(router.spec, Router) and router.spec.gateways.mode == ACTIVE_ACTIVE and is_pinned(router):
-            yield Weakness(
-                severity=Severity.WARNING,
-                rule="router.controller_failover",
-                subject=str(router.key),
-                message="it fails over only while a controller is active, and each move breaks the connections of the "
-                "moved gateway port; with the kernel datapath, a retransmission or a migration can break one too",
-                hint="apply it with `failover: bfd` under `gateways`, which keeps its addresses but breaks its "
-                "connections once; see `ovenbird docs gateway-modes#convert-an-active-active-router`",
-            )
 
 
 def _by_problem(ports: Mapping[str, PortReplication]) -> dict[tuple[str, str], list[str]]:

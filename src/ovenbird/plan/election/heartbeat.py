@@ -6,7 +6,7 @@ the database is reachable, the candidate first commits a suspicion to prove that
 gets a grace period. The takeover is a transaction that fails if the heartbeat has advanced after all
 (`controller.store.fence.raise_epoch`).
 
-A controller that has sent no heartbeat in its own epoch must never be preempted, because older versions send none.
+A controller that has sent no heartbeat in its own epoch must never be preempted.
 """
 
 from dataclasses import dataclass

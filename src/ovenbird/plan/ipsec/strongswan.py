@@ -11,8 +11,6 @@ from ovenbird.plan.ipsec.xfrm import REQID, KernelSa
 CHILD = "geneve"
 IKE_PROPOSAL, ESP_PROPOSAL = "aes256gcm16-prfsha256-ecp256", "aes256gcm16-ecp256-esn"
 PLUGINS = ("nonce", "openssl", "pem", "pkcs1", "pkcs8", "x509", "kernel-netlink", "socket-default", "vici")
-SETTINGS_VERSION = "# Version 2"
-"""The first line of strongswan.conf. The agent restarts a charon that has other settings."""
 ACQUIRE_S, _FORMER_ACQUIRE_S = 30, 86_000
 """The kernel's default for `net.core.xfrm_acq_expires`, and the least that earlier versions have left there."""
 
@@ -58,7 +56,7 @@ def daemon_settings(control_socket: str, log_file: str | None, acquire_s: int = 
     if log_file:
         file = f"path = {log_file}\n time_format = %FT%T\n flush_line = yes\n {levels}"
         logging = f"journal {{\n default = -1\n }}\n filelog {{\n own {{\n {file}\n }}\n }}"
-    return f"""{SETTINGS_VERSION}
+    return f"""\
 charon-systemd {{
  load = {" ".join(PLUGINS)} kdf constraints
  port = 0

@@ -60,7 +60,7 @@ def read_policies(listing: str) -> frozenset[str]:
 def policy_changes(stage: IpsecStage, present: frozenset[str] = frozenset()) -> str:
     """Return the input for `ip -batch` that leaves exactly the policies of a stage."""
     wanted = _WANTED.get(stage, frozenset())
-    written = wanted if wanted - present else ()  # the others may be those of an earlier version
+    written = wanted if wanted - present else ()
     lines = [f"xfrm policy update {_ANY} {' '.join(_POLICIES[name])}\n" for name in _POLICIES if name in written]
     lines += [f"xfrm policy delete {_ANY} {_POLICIES[name][0]}\n" for name in sorted(present - wanted)]
     return "".join(lines)

@@ -39,7 +39,6 @@ _INTERNAL_PRIORITY, _ERROR_PRIORITY, _PIN_PRIORITY, _LISTENER_PRIORITY, _BY_ADDR
     500,
 )
 """Policy priorities. The higher one is evaluated first."""
-_FORMER_BY_PORT_PRIORITY = 600
 _ADDRESS_BITS, _ADDRESS_VALUES = "[0..2]", 8
 _ICMP_ERRORS = {"ip4": "icmp4.type == {3, 11, 12}", "ip6": "icmp6.type == {1, 2, 3, 4}"}
 
@@ -82,9 +81,6 @@ def _target_rows(
     declared: Declared, router: Declared, port: str, address: str, protocol: str, number: int
 ) -> Iterator[NbRow]:
     first = next(gateway_ports_of(router))
-    if first.pinned:  # ECMP spreads its other connections, and is less stable than this
-        yield _pin(declared, router.name, port, address, first)
-        return
     source = _ip(address) if protocol == "tcp" else f"{_ip(address)}.src == {address}"
     match = f"{_outbound(router)} && {source} && {protocol}.src == {number}"
     columns = _reroute(_LISTENER_PRIORITY, match, _edge_address(first, address))
@@ -186,12 +182,6 @@ def spreading_policies(router: Declared, *, is_ipv6: bool) -> Iterator[NbRow]:
         next_hop = transit_address6(gateway_port.number) if is_ipv6 else transit_address(gateway_port.number)
         columns = _reroute(_BY_ADDRESS_PRIORITY, f"{_outbound(router)} && {family} && ({' || '.join(terms)})", next_hop)
         yield _policy(router, router.name, f"{gateway_port.name} spread {family} {_BY_ADDRESS_PRIORITY}", columns)
-
-
-def former_policies(router: str) -> list[str]:
-    """Return the UUIDs of policies by which earlier versions spread a router's TCP connections by their ports."""
-    identities = (f"{router}_1 spread {family} {_FORMER_BY_PORT_PRIORITY}" for family in ("ip4", "ip6"))
-    return [row_uuid("Logical_Router_Policy", identity) for identity in identities]
 
 
 def _outbound(router: Declared) -> str:

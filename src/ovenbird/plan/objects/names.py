@@ -20,11 +20,6 @@ def router_port(router: str, network: str) -> str:
     return f"{router}_{network}"
 
 
-def network_of_router_port(port: str) -> str:
-    """Return the network of a port that `router_port` or `edge_port` has named."""
-    return port.rpartition("_")[2]
-
-
 def peer_port(network: str, router: str) -> str:
     """Return the name of the switch port that connects to a router."""
     return f"{network}_to_{router}"

@@ -10,9 +10,6 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Refused
-from ovenbird.model.lenient_json import from_json
-from ovenbird.model.records.marks import OLD_CONVERSION_MARK
-from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.progress import Failed, Finished, Waiting
 from ovenbird.plan.pacemaker.site import site_of, site_problems
 
@@ -62,11 +59,6 @@ class Conversion:
         """Return the configuration after the conversion."""
         converted = with_model(cluster, self.to, self.address, self.accepted_risk)
         return with_central_role(cluster if cluster.databases == self.to else converted, self.hosts)
-
-
-def unrecorded_conversion(marks: Mapping[str, str]) -> Conversion | None:
-    """Return the conversion that an older version has begun; None if there is none."""
-    return from_json(Conversion, read_object(marks.get(OLD_CONVERSION_MARK, "")))
 
 
 def conversion_problems(cluster: Cluster, change: Conversion) -> Iterator[Problem]:

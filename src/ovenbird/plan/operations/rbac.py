@@ -41,7 +41,7 @@ def access_blockers(now: Access, centrals: Mapping[str, AccessReport | None]) ->
     """Yield the reasons why the cluster cannot enter the next stage."""
     for name, report in sorted(centrals.items()):
         if report is None:
-            yield f"{name} is down or runs an older version of Ovenbird"
+            yield f"{name} is down or has not been upgraded"
         elif now is Access.SHARED and report.unreached:
             yield f"{name} cannot reach {', '.join(report.unreached)}"
         elif STAGES.index(report.access) < STAGES.index(now):

@@ -7,9 +7,8 @@ operator is warned only after renewal has failed for a long time, and is given t
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Host
-from ovenbird.model.records.marks import OLD_RENEWALS_MARK, RENEWAL_MARK
+from ovenbird.model.records.marks import RENEWAL_MARK
 from ovenbird.model.reports.facts import CertificateReport
-from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.operations.ca_rotation import CaRotation
 from ovenbird.plan.status.reason import Remedy
 
@@ -62,8 +61,7 @@ def is_renewal_requested(marks: Mapping[str, str], host: str, serial: str) -> bo
 
     Because a request names the certificate, it is executed exactly once, regardless of clocks and repeated reads.
     """
-    requested = (marks.get(RENEWAL_MARK + host), read_object(marks.get(OLD_RENEWALS_MARK, "")).get(host))
-    return bool(serial) and serial in requested
+    return bool(serial) and marks.get(RENEWAL_MARK + host) == serial
 
 
 def rejoin_hint(host: str) -> str:

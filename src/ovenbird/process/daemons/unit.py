@@ -24,7 +24,6 @@ JOURNAL = ("-vsyslog:info", "--syslog-method=unix:/dev/log")
 STARTED_AT_BOOT = frozenset({"ovsdb-server", "ovs-vswitchd"})
 """Daemons that start before the agent, and whose unit files therefore contain the command."""
 SCRIPTS = Path("/run/ovenbird/daemons")
-RUNTIME_UNITS = Path("/run/systemd/system")
 POLL_S = 0.05
 STOP_S = 30.0
 HOST_STOPS_S = 1.0
@@ -36,8 +35,6 @@ class State:
     """What systemd reports about a unit."""
 
     is_loaded: bool
-    is_transient: bool
-    """Created by systemd-run(1), as earlier versions did. It hides the unit file for as long as it is loaded."""
     is_active: bool
     is_changing: bool
 
@@ -88,9 +85,7 @@ async def start(
             await asyncio.sleep(POLL_S)
     if daemon not in STARTED_AT_BOOT:
         write_atomically(SCRIPTS / daemon, script(command, env, stop))
-        if state.is_transient:
-            write_atomically(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
-    if state.is_transient or not state.is_loaded:  # systemd caches the file of a transient unit that is gone
+    if not state.is_loaded:
         await run("systemctl", "daemon-reload", timeout_s=timeout_s)
         if not (await _state(unit)).is_loaded:
             return False
@@ -112,18 +107,11 @@ async def is_network_starting() -> bool:
         return False
 
 
-def _commands_of(daemon: str) -> str:
-    """Return a drop-in that replaces the old command line of a transient unit."""
-    sh = f"/bin/sh {SCRIPTS / daemon}"
-    return f"[Service]\nExecStart=\nExecStart={sh} start\nExecStop=\nExecStop=-{sh} stop\nKillSignal=SIGCONT\n"
-
-
 async def _state(unit: str) -> State:
-    shown = await run("systemctl", "show", "--property=LoadState,Transient,ActiveState,Job", unit)
+    shown = await run("systemctl", "show", "--property=LoadState,ActiveState,Job", unit)
     values = dict(line.split("=", 1) for line in shown.splitlines())
     return State(
         is_loaded=values["LoadState"] in ("loaded", "masked"),  # a masked unit fails to start, as the operator intended
-        is_transient=values["Transient"] == "yes",
         is_active=values["ActiveState"] == "active",
         is_changing=values.get("Job", "") not in ("", "0") or values["ActiveState"].endswith("activating"),
     )

@@ -1,7 +1,6 @@
 """The host's TLS credentials and other secrets."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import yaml
@@ -37,15 +36,6 @@ def command_options(cluster: Cluster, database: Database, *, is_central: bool = 
     """
     remotes = cluster.central_remotes(database) if is_central else cluster.remotes(database)
     return (f"--db={','.join(remotes)}", *tls_options(cluster))
-
-
-def restrict_old_files(layout: Layout) -> None:
-    """Set mode 0600 on the files with BGP passwords that older versions left readable by all users."""
-    database = layout.database_file(Database.OVENBIRD)
-    copies = database.parent.glob(f"{database.name}.former-*")
-    for path in (layout.cached_cluster_file, layout.left_cluster_file, layout.former_cluster_file, *copies):
-        with suppress(OSError):  # a missing file or read-only file system must not prevent the start
-            path.chmod(0o600)
 
 
 def local_secrets(layout: Layout) -> Iterator[str]:

@@ -1,17 +1,15 @@
 """Restarts, leadership transfers and upgrades complete although their command or an agent is killed halfway."""
 
-import json
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import pytest
 from tests.lab.cluster.hosts.operations_support import kill_agent
-from tests.lab.cluster.hosts.upgrade_support import has_rebooted, set_mark
+from tests.lab.cluster.hosts.upgrade_support import has_rebooted
 from tests.lab.cluster.site import CENTRALS, FULL, Site, quiet
 from tests.waiting import eventually_sync
 
@@ -91,12 +89,3 @@ def test_aborted_restart_restarts_nothing(breakable: Site) -> None:
     assert command.returncode == 3
     assert executor.run(["ovenbird", "db", "move-leader", target.name], timeout_s=60).ok
     assert server.is_alive
-
-
-def test_restart_that_an_older_version_requested_is_recorded_and_finished(breakable: Site) -> None:
-    target, _, observer = roles(breakable)
-    server = target.daemon("nb")
-    request = {"id": "0a1b2c3d", "host": target.name, "restarts": True, "databases": ["nb"], "done": []}
-    set_mark(breakable, ":order", json.dumps(request | {"until_s": int(time.time()) + 180}))
-    eventually_sync(lambda: (now := newest(observer)).get("by") == "" and now["state"] == "done", within_s=60)
-    assert (newest(observer)["kind"], server.is_alive) == ("restart", False)

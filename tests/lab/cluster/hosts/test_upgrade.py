@@ -1,14 +1,11 @@
 """`ovenbird upgrade host` takes one host at a time out of service, and returns it after its reboot."""
 
-import json
-
 import pytest
-from tests.lab.cluster.hosts.upgrade_support import has_rebooted, set_mark
+from tests.lab.cluster.hosts.upgrade_support import has_rebooted
 from tests.lab.cluster.site import FULL, GATEWAYS, Site
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Refused
-from ovenbird.model.records.marks import UPGRADE_MARK
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
@@ -44,14 +41,3 @@ def test_aborted_upgrade_leaves_a_previously_drained_gateway_drained(breakable: 
         assert drained(site) == [standby]
     finally:
         assert site.cli("gateway", "undrain", standby).status == 0
-
-
-def test_upgrade_that_an_older_version_began_is_finished(breakable: Site) -> None:
-    site, standby = breakable, breakable.standby("r1")
-    assert site.cli("gateway", "drain", standby).status == 0
-    begun = {"host": standby, "boot_id": "an earlier one", "since_s": 1, "was_drained": False, "ended_s": 0}
-    set_mark(site, UPGRADE_MARK, json.dumps(begun))
-    eventually_sync(lambda: drained(site) == [], within_s=20)
-    assert site.cli("operation", "wait").status == 0
-    newest = site.api.get("/v1/operations")["operations"][0]
-    assert (newest["kind"], newest["host"], newest["state"]) == ("upgrade", standby, "done")

@@ -114,7 +114,7 @@ def test_exec_connects_ovn_tools_to_the_leader(site: Site) -> None:
     follower = next((name for name in CENTRALS if name != leader), leader)
 
     def run(host: str, *words: str) -> Completed:
-        return site.lab.node(host).run(["ovenbird", "exec", *words], timeout_s=20)
+        return site.lab.node(host).run(["ovenbird", "db", "exec", *words], timeout_s=20)
 
     # Only the leader accepts this.
     run(follower, "ovn-nbctl", "--", "set", "NB_Global", ".", "external_ids:tried=yes").checked(subject="exec")

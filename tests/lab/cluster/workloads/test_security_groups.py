@@ -188,7 +188,11 @@ def guarded(whole: Site) -> Iterator[Guarded]:
         site.api.delete(f"/v1/attachments/{port}")
     done = site.cli("delete", "-f", "-", given=DECLARED)
     assert done.status == 0, done
-    eventually_sync(lambda: not site.nb("Port_Group", "name") and not site.nb("ACL", "match"), within_s=10)
+
+    def owners() -> list[str]:
+        return [str(row["external_ids"]) for table in ("Port_Group", "ACL") for row in site.nb(table, "external_ids")]
+
+    eventually_sync(lambda: all("Network/" in owner for owner in owners()), within_s=10)  # for DHCP
 
 
 def serving(place: Workload) -> ExitStack:

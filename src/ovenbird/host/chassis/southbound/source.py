@@ -283,7 +283,7 @@ class Southbound:
 
     async def _step_without_relay(self, client: Client) -> None:
         """Report a compute host that has lost its flows while SB is down. It waits for SB, as in stock OVN."""
-        if self._path is Path.COPY:  # an older version has borrowed it from a gateway
+        if self._path is Path.COPY:  # this host has been a gateway
             await self._leave_copy()
         if client.connected:
             self._connected_s, self._has_reported_no_flows = time.monotonic(), False

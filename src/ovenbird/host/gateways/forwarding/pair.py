@@ -1,8 +1,8 @@
 """Keeps the routers of two gateways in service when one fails and the other has no BFD peer left.
 
 Each gateway's provider bridges answer probes to a MAC address of their own with an OpenFlow rule, so the answer
-does not depend on the agent. `ovenbird.plan.gateway_host.forwarding.pair` interprets the probes. Earlier versions send
-and answer only ARP, so that is used until the peer's agent has been heard.
+does not depend on the agent. `ovenbird.plan.gateway_host.forwarding.pair` interprets the probes. The rule answers ARP
+too, with which version 0.2.0 probes until it has heard this host's agent.
 
 On a routed network, the agents send each other beacons through their BGP neighbors instead.
 """
@@ -16,7 +16,6 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
-from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.host.wire.openflow import change_flows
 from ovenbird.host.wire.routed_beacon import ALIVE, RoutedBeacons
 from ovenbird.host.wire.vlan_beacon import ETHERTYPE, PeerSocket
@@ -97,7 +96,7 @@ class PeerWatch:
         self._rows = rows
         self._announcer = announcer
         self._health = health
-        self._sockets: dict[str, ArpSocket | PeerSocket] = {}
+        self._sockets: dict[str, PeerSocket] = {}
         self._beacons = RoutedBeacons(host.bgp, ALIVE)
         self._told = Message()
         """The peer's last message, which is needed after the tunnel has failed."""
@@ -177,14 +176,9 @@ class PeerWatch:
     def _probe(self, physnet: str) -> None:
         mac = bytes.fromhex(responder_mac(self._peer, physnet).replace(":", ""))
         try:
-            kind = PeerSocket if self._health.peers.has_heard(self._peer.name) else ArpSocket
-            if not isinstance(self._sockets.get(physnet), kind):
-                self._close([physnet])
-                self._sockets[physnet] = kind(self._bonds.link(physnet))
-            if isinstance(uplink := self._sockets[physnet], ArpSocket):
-                uplink.send(Target(DUMMY_ADDRESS, self._vlans[physnet]), mac)
-            else:
-                uplink.send(mac, self._vlans[physnet], b"ovenbird gateway check")
+            if physnet not in self._sockets:
+                self._sockets[physnet] = PeerSocket(self._bonds.link(physnet))
+            self._sockets[physnet].send(mac, self._vlans[physnet], b"ovenbird gateway check")
         except OSError:  # the health checks report the uplink
             self._close([physnet])
 

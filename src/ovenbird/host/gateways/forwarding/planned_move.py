@@ -46,10 +46,9 @@ class MoveRequests:
         async with Replica(self._client, TABLES, where=where) as replica:
             async for _ in replica.changes():
                 rows = replica.table("Handover")
-                knows = replica.has("Handover", "silent")  # the database of an older version lacks these columns
                 earlier = set(rows) if earlier is None else earlier  # requests from before this agent started
                 before, others = others, {uuid for uuid, row in rows.items() if row["gateway"] != self._name}
-                announcing, suppressed = others - suppressed, {one for one in others if knows and rows[one]["silent"]}
+                announcing, suppressed = others - suppressed, {one for one in others if rows[one]["silent"]}
                 if self._announcer is not None and (before - others or announcing & suppressed):
                     senders = 0
                     self._announcer.repeat()
@@ -57,7 +56,7 @@ class MoveRequests:
                     senders = rows[uuid]["request"]
                 ours = ((rows[uuid]["request"], uuid) for uuid in rows.keys() - others - earlier)
                 own, self._row = max(ours, default=(0, ""))
-                silence = frozenset(rows[self._row]["silence"] if own and knows else ())
+                silence = frozenset(rows[self._row]["silence"] if own else ())
                 held_before, held = held, {uuid for uuid, row in rows.items() if row["held"]}
                 renewals += any(uuid in rows for uuid in held_before - held)
                 self._forwarding.observe(

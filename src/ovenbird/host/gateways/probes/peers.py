@@ -55,10 +55,6 @@ class Peers:
         now_s = time.monotonic()
         return {peer: message for peer, (at_s, _, message) in self._heard.items() if now_s - at_s < VALID_S}
 
-    def has_heard(self, peer: str) -> bool:
-        """Return whether a gateway has ever sent a message, which earlier versions do not."""
-        return peer in self._heard
-
     def tell(self, message: Message) -> None:
         """Send this gateway's state if it has changed or is due.
 

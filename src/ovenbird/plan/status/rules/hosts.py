@@ -6,6 +6,7 @@ from itertools import groupby
 from ovenbird.model.cluster import Database
 from ovenbird.model.problems import first_few
 from ovenbird.model.reports.facts import HostFacts, State
+from ovenbird.model.versions import OLDEST_PEER, is_too_old
 from ovenbird.plan.chassis.evidence import DROPS, MOVE, OPENFLOW_VERSION, TLS_KEYS
 from ovenbird.plan.gateways.requirements import FLOWS
 from ovenbird.plan.status.certificates import replace_ca_hint
@@ -43,6 +44,7 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
                 yield degraded("host.shutting_down", host.name, f"{host.name} is shutting down", Remedy(step))
             yield from _tasks(host.name, report.facts)
             yield from _not_repaired(host.name, report.facts)
+            yield from _version(host.name, report.facts)
             yield from _switch(host.name, report.facts)
             for feature, why in report.facts.features_off.items():
                 remedy = Remedy("Upgrade Ovenbird, or use a tested release of OVN: `ovenbird docs requirements`")
@@ -97,7 +99,7 @@ def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
     """Report the machines that act for this cluster without being its hosts."""
     for name, address in sorted(snapshot.second_cluster.items()):
         message = f"split brain: the removed host at {address}, formerly {name}, is serving a second cluster"
-        hint = f"Power off {address} now; with this version on it, run `ovenbird host reset` there before it is reused"
+        hint = f"Power off {address} now, and run `ovenbird host reset` there before it is reused"
         yield degraded("host.second_cluster", address, message, Remedy(hint))
     for name in sorted(snapshot.duplicated):
         message = f"two machines are reporting as {name}: one is a copy of the other"
@@ -114,6 +116,12 @@ def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
         else:
             message = f"task {name} of the agent on {host} is stuck waiting for {task.waits_for}"
             yield degraded("agent.task_stuck", host, message, Remedy(hint))
+
+
+def _version(host: str, facts: HostFacts) -> Iterator[Reason]:
+    if is_too_old(facts.versions):
+        message = f"{host} runs Ovenbird {facts.versions['ovenbird']}, which does not work beside this version"
+        yield degraded("host.too_old", host, message, Remedy(f"Upgrade {host} to Ovenbird {OLDEST_PEER} first"))
 
 
 def _not_repaired(host: str, facts: HostFacts) -> Iterator[Reason]:

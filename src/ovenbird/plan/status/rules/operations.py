@@ -6,7 +6,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.records.operations import Kind, read_operations
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.operations.ca_rotation import ca_rotation, is_unfinished
-from ovenbird.plan.operations.conversion import TO_RESTORE, unrecorded_conversion, without_central_role
+from ovenbird.plan.operations.conversion import TO_RESTORE, without_central_role
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, StatusFinding, degraded, warning
 
@@ -24,7 +24,7 @@ def unfinished_warnings(
 ) -> Iterator[StatusFinding]:
     """Yield a warning for each intermediate state that no operation is working on, with the command that ends it.
 
-    They remain after `ovenbird operation abort --force`, or while an older version runs the steps without a record.
+    They remain after `ovenbird operation abort --force`.
     """
     operations = read_operations(marks)
     running = {each.kind for each in operations if each.is_open}
@@ -37,13 +37,7 @@ def unfinished_warnings(
     if Kind.CONVERT in running:
         return
     latest = next((each for each in reversed(operations) if each.kind is Kind.CONVERT), None)
-    if (old := unrecorded_conversion(marks)) is not None:
-        command = f"ovenbird db convert {old.to}" + (f" --address {old.address}" if old.address else "")
-        message = f"the conversion to {old.to} is incomplete"
-        yield warning(
-            "operation.conversion_incomplete", cluster.name, message, Remedy.ending_in("run", command, old.at)
-        )
-    elif latest is not None and (hosts := without_central_role(cluster, latest.result.get(TO_RESTORE, ()))):
+    if latest is not None and (hosts := without_central_role(cluster, latest.result.get(TO_RESTORE, ()))):
         message = (
             f"the database conversion (operation {latest.id}) has left {', '.join(hosts)} without the role central"
         )
