@@ -33,6 +33,7 @@ class Balanced:
     host: Machine
     name: str = "through the balancer"
     address: str = ADDRESS
+    nb_port: int = 6651
 
     def path(self, path: str) -> Path:
         return self.host.path(path)
@@ -61,6 +62,7 @@ def site(balancer: object, package: Path, disks: Path, wires: Wires, pytestconfi
     """The machines. `balancer` must be running before they connect."""
     release = pytestconfig.getoption("--release")
     with create_cluster(release, package, disks, wires, "--load-balancer", *RISK) as made:
+        made.all[0].do("ovenbird", "client", "add", "balancer", "--from", f"{UNDERLAY}.96/27", timeout_s=60)
         yield made
 
 

@@ -96,7 +96,16 @@ def test_two_hosts_and_their_witness_work_behind_firewalls(boot: Boot) -> None:
     init = ("ovenbird", "init", "--databases", "active-backup", "--address", f"{UNDERLAY}.100")
     assert "--host-address" in first.run(*init).stderr
     problems = follow_advice(first, *init, "--host-address", first.address)
-    assert set(re.findall(r"\b[56]\d{3}\b", problems)) == {"5405", "6081", "6641", "6642", "6660", "6661"}
+    assert set(re.findall(r"\b[56]\d{3}\b", problems)) == {
+        "5405",
+        "6081",
+        "6641",
+        "6642",
+        "6645",
+        "6660",
+        "6661",
+        "6664",
+    }
     assert re.findall(r"\b[56]\d{3}\b", follow_advice(witness, *join_command(first, "w1", "--witness"))) == ["5403"]
     problems = follow_advice(second, *join_command(first, "h2"))
     assert "5405" in problems

@@ -140,7 +140,7 @@ def _connect(
     process = machine.path("").parent
     with Path(process, "ns", "net").open() as namespace:
         os.setns(namespace, os.CLONE_NEWNET)
-    plain = socket.create_connection((address, NB_PORT), timeout=syn_s)
+    plain = socket.create_connection((address, getattr(machine, "nb_port", NB_PORT)), timeout=syn_s)
     plain.settimeout(_TIMEOUT_S)
     # An expired lease can drop the server's FIN. Probe only when any late response would have arrived.
     plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

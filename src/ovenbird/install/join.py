@@ -14,7 +14,7 @@ from ovenbird.install.encryption import uses_cluster_file
 from ovenbird.install.host_network import is_userspace
 from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import ESP_OVERHEAD_BYTES, KEY_FILES, Access, Cluster, Role
-from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError, preflight_error
+from ovenbird.model.errors import OvenbirdError, Problem, Refused, Unavailable, UserError, preflight_error
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.records.identity import as_uuid
@@ -52,11 +52,15 @@ def known_cluster(layout: Layout) -> Cluster | None:
     return replace(parse_cluster(text, str(layout.cached_cluster_file)).cluster, uuid=read_cluster_uuid(layout))
 
 
-def check_same_cluster(cluster: Cluster, client: JoinClient) -> None:
+def check_same_cluster(cluster: Cluster, client: JoinClient, *, replace_ca: bool) -> None:
     """Raise Refused if a token is for another cluster than this host's. Two clusters can have the same name."""
     theirs = ""
-    with suppress(OvenbirdError):  # the token is outdated, or the cluster is down, and nothing will be replaced
-        theirs = client.cluster_uuid() if cluster.name == client.token.cluster else ""
+    if cluster.name == client.token.cluster:
+        with suppress(*(() if replace_ca else (OvenbirdError,))):  # a repeated join works with an outdated token
+            theirs = client.cluster_uuid()
+        if replace_ca and not theirs:
+            message = "the central host does not know its cluster's UUID yet; nothing was changed"
+            raise Unavailable(message, code="store_unavailable", hint="run the command again when it is healthy")
     if cluster.name != client.token.cluster or (theirs and cluster.uuid not in ("", theirs)):
         which = f"another cluster called {cluster.name}" if theirs else f"cluster {client.token.cluster}"
         raise Refused(
@@ -164,7 +168,6 @@ def join_cluster(
     cluster = parse_cluster(answer["description"]).cluster
     write_atomically(layout.access_file(is_active_backup=cluster.is_active_backup), f"{answer['access']}\n")
     layout.leaving_flag.unlink(missing_ok=True)
-    write_atomically(layout.migrated_flag, "")
     store_cluster_uuid(layout, as_uuid(answer.get("cluster_uuid", "")))
     write_secret(layout.cached_cluster_file, answer["description"])
     return cluster

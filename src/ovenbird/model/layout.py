@@ -81,9 +81,9 @@ class Layout:
         """The directory with the backup of an adopted OVN, and the script that returns to it."""
         return self.state_dir / "adoption"
 
-    def initial_content(self, database: Database) -> Path:
-        """Return the standalone database from which the first host of an adopted OVN creates its cluster."""
-        return self.adoption / f"initial-{database.short}.db"
+    def last_move_file(self, interface: str) -> Path:
+        """Return the record of the last move of an interface's addresses to a bridge."""
+        return self.state_dir / f"moved-{interface}.json"
 
     @property
     def clients_file(self) -> Path:

@@ -1,6 +1,9 @@
 """Compares package and schema versions."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+
+from ovenbird.model.errors import Refused
+from ovenbird.model.problems import first_few
 
 OLDEST_PEER = "0.2.0"
 """The oldest version of Ovenbird beside which this one works."""
@@ -20,3 +23,13 @@ def is_older(one: str, other: str) -> bool:
 def is_too_old(versions: Mapping[str, str]) -> bool:
     """Whether a host that reports these versions is older than any beside which this version works."""
     return is_older(versions.get("ovenbird", "").partition("+")[0], OLDEST_PEER)
+
+
+def too_old_error(names: Sequence[str]) -> Refused:
+    """Return the refusal to work beside such hosts."""
+    return Refused(
+        f"{first_few(names)} must be upgraded to Ovenbird {OLDEST_PEER} first; nothing was changed",
+        code="older_hosts",
+        subject=names[0],
+        hint=f"install version {OLDEST_PEER} on every host, including this one, and then this version again",
+    )

@@ -18,7 +18,6 @@ from ovenbird.plan.pacemaker.corosync import (
     corosync_name,
     is_ours,
     is_unconfigured,
-    name_in,
     without_changed_link,
     without_new_votes,
 )
@@ -64,8 +63,6 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     lacking = tuple(await asyncio.to_thread(lambda: list(missing(packages))))
     if not is_ours(before):
         await _archive_cib()
-    elif name_in(before) != name_in(wanted):  # an older version joined a cluster with a unique name
-        await _stop()
     write_shared(shared)
     if before != wanted:
         write_atomically(RELOAD_PENDING, "")

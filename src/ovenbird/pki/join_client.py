@@ -15,6 +15,7 @@ from ovenbird.model import lenient_json
 from ovenbird.model.cluster import JOIN_PORT
 from ovenbird.model.errors import OvenbirdError, Problem, Unavailable, UserError, from_json
 from ovenbird.model.reports.connectivity import Peer
+from ovenbird.model.versions import too_old_error
 from ovenbird.pki.tokens import Token, pinned_certificates
 from ovenbird.process.waiting import retry
 
@@ -63,6 +64,8 @@ class JoinClient:
                 evidence=f"the token names {', '.join(self.token.doors)}",
                 hint=f"run `ovenbird host add {self.token.host}` on a central host to get a new token",
             )
+        if "has_tunnel_network" not in greeting:
+            raise too_old_error(["the central hosts"])
         self._context = ssl.create_default_context(cadata=certificate)
 
     def cluster_uuid(self) -> str:

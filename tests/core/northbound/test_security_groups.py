@@ -220,11 +220,12 @@ EVERYWHERE, IN_STAGE = "ip4.src == $sg_web_ip4", "ip4.src == $sg_web_Network_sta
     ("router", "cidr", "more", "expected"),
     [
         (ROUTED, "10.2.0.0/24", (), [EVERYWHERE]),
-        (ROUTED, "10.2.0.0/24", (STAGE_WEB,), [EVERYWHERE]),
+        (ROUTED, "10.2.0.0/24", (STAGE_WEB,), [IN_STAGE, f"{EVERYWHERE} && ip4.src == 10.1.0.0/24"]),
+        (ROUTED, "10.2.0.0/24, physnet: ext, vlan: 7", (STAGE_WEB,), [EVERYWHERE]),
         (ROUTED, "10.1.0.0/16", (), []),
         (ROUTED, "10.1.0.0/24", (STAGE_WEB,), [IN_STAGE]),
         (TRANSLATED, "10.2.0.0/24", (), []),
-        (TRANSLATED, "10.2.0.0/24", (STAGE_WEB,), [IN_STAGE, f"{EVERYWHERE} && ip4.src == 10.2.0.0/24"]),
+        (TRANSLATED, "10.2.0.0/24", (STAGE_WEB,), [IN_STAGE]),
     ],
 )
 def test_member_is_a_peer_only_where_its_address_identifies_it(router, cidr, more, expected) -> None:

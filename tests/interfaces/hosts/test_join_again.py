@@ -9,6 +9,10 @@ import pytest
 from tests.interfaces.joining import serve_greeting, serves_joins, write_keys
 from tests.waiting import eventually
 
+from ovenbird.cli.hosts.preflight import Preflight
+from ovenbird.install.join import check_same_cluster
+from ovenbird.install.this_host import ThisHost
+from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import Refused, Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.pki import join_client
@@ -95,3 +99,19 @@ async def test_outdated_token_is_named_while_another_central_host_is_down(tmp_pa
         with pytest.raises(Unavailable) as caught:
             await asyncio.to_thread(client_of(before, address, "127.251.0.1").verify_cluster)
     assert "ovenbird host add h2" in caught.value.hint
+
+
+def test_ca_is_not_replaced_while_the_cluster_of_the_token_is_unknown(monkeypatch) -> None:
+    monkeypatch.setattr(join_client, "RESTART_S", 0)
+    cluster, client = Cluster(name="blue", hosts=()), client_of(CertificateAuthority.new("blue"), "127.251.0.1")
+    check_same_cluster(cluster, client, replace_ca=False)
+    with pytest.raises(Unavailable):
+        check_same_cluster(cluster, client, replace_ca=True)
+
+
+def test_join_says_that_no_central_host_answers(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(join_client, "RESTART_S", 0)
+    client = client_of(CertificateAuthority.new("blue"), "127.251.0.1")
+    found = ThisHost(name="h2", address="127.0.0.1", interface="lo", mtu=1500, uplinks={})
+    with pytest.raises(Unavailable):
+        Preflight(ignore_firewall=True).joining_host(client, found, [], Layout(tmp_path))

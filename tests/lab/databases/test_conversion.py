@@ -49,6 +49,7 @@ def assert_whole(node: Node, model: str) -> None:
     """Assert that all hosts serve the databases in a model, and that nothing is lost or left over."""
     (cluster,) = asked(node, "get", "clusters")["objects"]
     assert cluster["spec"].get("databases", "raft") == model
+    assert "access.changed" not in node.logs()["agent"].read_text(), "RBAC stays on"
     assert {each["living"] for each in asked(node, "db", "members")["databases"].values()} == {len(HOSTS)}
     assert asked(node, "get", "network", "blue")["name"] == "blue"
     assert "conver" not in warnings(node)

@@ -169,7 +169,8 @@ class Reference:
         has_bypass = not suffix and any(
             self.owner(each["via"]) for each in self.routers.get(router, {}).get("routes", ())
         )
-        return has_bypass or not exits or not all(each.get(f"snat{suffix}") for each in exits)
+        is_on_vlan = not router and "physnet" in self.network(owner)
+        return has_bypass or is_on_vlan or not all(each.get(f"snat{suffix}") for each in exits)
 
     def _is_forged(self, packet: Packet, router: str) -> bool:
         """Whether a packet from outside has the address of a port behind a router that is a rule's peer."""

@@ -16,7 +16,14 @@ from types import MappingProxyType
 from ovenbird.model.cluster import Host
 from ovenbird.model.records.marks import HEARTBEAT_LOCKS_MARK
 from ovenbird.model.reports.facts import NO_FACTS, HostFacts
-from ovenbird.model.reports.heartbeat import HEARTBEAT_S, HEARTBEAT_STALE_S, HELD, REPLY_S, lock_name
+from ovenbird.model.reports.heartbeat import (
+    HEARTBEAT_S,
+    HEARTBEAT_STALE_S,
+    HELD,
+    LOCKED_HEARTBEAT_S,
+    REPLY_S,
+    lock_name,
+)
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.objects.rows import row_uuid
 from ovenbird.process.procfs import boot_id
@@ -28,8 +35,6 @@ REPORTER = "reporter"
 REPORT_FAILED = "report.failed"
 WARN_AFTER_REFUSALS = 10
 """The first refusals are expected: a new cluster takes a moment to set up the hosts' permissions."""
-LOCKED_HEARTBEAT_S = 600.0
-"""With a lock, heartbeats only show the host's clock."""
 POLL_S, COMPUTE_POLL_S = 1.0, 2.5
 STARTUP_POLL_S = 0.25
 """While a host starts, its state changes quickly and other hosts are waiting for it."""

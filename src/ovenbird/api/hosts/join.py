@@ -60,7 +60,7 @@ from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host, Key
 from ovenbird.model.replies import Removed
 from ovenbird.operations.declared_hosts import declared_cluster, signing_ca
-from ovenbird.operations.hosts.join import admit_join, check_vacant
+from ovenbird.operations.hosts.join import admit_join, check_admitting, check_vacant
 from ovenbird.operations.workload_guards import guarded_join
 from ovenbird.pacemaker.shared import read_shared
 from ovenbird.pki.ca import CertificateAuthority, public_key_digest
@@ -204,6 +204,7 @@ class JoinEndpoint:
         token = join_tokens.valid(self._service.store.state, name, hash_secret(secret), key)
         if not token.key:  # a repeated join must have the settings of the first
             check_source(name, str(settings.get("address", "")), client_address(request))
+            check_admitting(self._service)
             await check_vacant(self._service, name, str(settings.get("address", "")))
         propose = partial(self._propose_join, name, secret, key, settings)
         await guarded_join(

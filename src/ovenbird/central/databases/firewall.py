@@ -74,9 +74,8 @@ class PortFilter:
         self._known = KnownClients(layout)
         self._closes = cluster.access is Access.BY_ROLE
         self._is_declared = cluster.declared
-        # An external load balancer hides the addresses of the daemons that connect through it.
-        self._guarded = Database.OVENBIRD.ports if cluster.load_balancer else CLOSED | OPEN_TO_ALL
-        self._closed = CLOSED - {Database.NB.client_port} if cluster.load_balancer else CLOSED
+        # An external load balancer hides the addresses of the daemons that connect to SB through it.
+        self._guarded = (CLOSED | OPEN_TO_ALL) - ({Database.SB.client_port} if cluster.load_balancer else set())
         self._hosts_changed = asyncio.Event()
         self.follow_hosts(cluster)
         self._members = members
@@ -118,7 +117,7 @@ class PortFilter:
         if not self._is_declared:  # other systems use the ports of a static cluster directly
             return
         try:
-            levels = [(centrals, self._closed)] if self._closes else []
+            levels = [(centrals, CLOSED)] if self._closes else []
             if await self._table.ensure(_chains([*levels, (hosts, self._guarded)], clients)):
                 _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "hosts": len(hosts)})
             if clients != self.clients:

@@ -306,7 +306,7 @@ class Member:
                 case Serve() if not await self._is_file_replaced():
                     return
                 case Create():
-                    return await self._create_first()
+                    return await self.create()
                 case Join(cid, remotes):
                     return await self._join(cid, remotes)
                 case Move():
@@ -337,11 +337,6 @@ class Member:
     async def _probe_peers(self) -> tuple[Peer, ...]:
         others = [host for host in self._cluster.centrals if host.name != self._host.name]
         return tuple(await asyncio.gather(*(probe_peer(self._cluster, peer, self.database) for peer in others)))
-
-    async def _create_first(self) -> None:
-        adopted = self._layout.initial_content(self.database)  # from an adoption that an older version began
-        await self.create(adopted if adopted.exists() else None)
-        adopted.unlink(missing_ok=True)  # a later cluster on this host must not begin with it
 
     async def create(self, content: Path | None = None) -> None:
         """Create a single-member cluster, either empty or with the content of a standalone database."""

@@ -184,6 +184,11 @@ def init(
     active_backup = {
         "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
     }  # fmt: skip
+    if cluster is None and databases == "raft" and (load_balancer or accept_risk):
+        option = "--load-balancer" if load_balancer else "--accept-risk"
+        raise UserError(
+            f"{option} applies only to active-backup databases", hint="add --databases active-backup, or omit it"
+        )
     if cluster is None:
         adopter, (own_address, option) = (
             adopter_for(layout, adopt=adopt),
@@ -276,11 +281,11 @@ def join(
             preflight.joining_host(client, host, roles, layout)  # the newly installed tools can detect more
         cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
     else:
-        check_same_cluster(cluster, client)
+        check_same_cluster(cluster, client, replace_ca=replace_ca)
         _refuse_stray(cluster, layout, join_token.doors)
         preflight.member(join_token.host, cluster)
         is_new = not is_certified(layout, client, replace_ca=replace_ca)
-        _check_repetition(cluster, join_token.host, layout)
+        _check_repetition(cluster, join_token.host, layout, join_token.scope.roles)
         _prepare_system(missing, yes=yes, dry_run=dry_run)
         cluster = _rejoin(cluster, client, layout, needs_certificate=is_new, dry_run=dry_run)
     is_new |= finish_adoption(layout, lambda: greeting or client.verify_cluster(), dry_run=dry_run)
@@ -314,11 +319,12 @@ def _check_member(cluster: Cluster, layout: Layout, preflight: Preflight, own_ca
     return own
 
 
-def _check_repetition(cluster: Cluster, own: str, layout: Layout) -> None:
-    """Raise Refused if the options of this command ask for anything that a member of the cluster does not have."""
+def _check_repetition(cluster: Cluster, own: str, layout: Layout, token_roles: Sequence[str] = ()) -> None:
+    """Raise Refused if the options of this command, or its token, ask for anything that this member lacks."""
     context = click.get_current_context()
     source = context.get_parameter_source
     given = {name: value for name, value in context.params.items() if source(name) is not ParameterSource.DEFAULT}
+    given = {"roles": token_roles, **given}
     check_repetition(cluster, own, given, is_init=context.command is init, is_adopted=layout.adoption.exists())
 
 

@@ -27,6 +27,8 @@ from ovenbird.plan.ipsec.stages import USERSPACE, USERSPACE_HINT
 from ovenbird.plan.pacemaker.site import site_on
 from ovenbird.process.system.endpoint import endpoint_problem
 
+_USUAL_CENTRALS = 3
+
 
 class Preflight:
     """The checks of one command. Each warning is shown once."""
@@ -152,7 +154,7 @@ def expected_cluster(
     token: Token, greeting: Mapping[str, Any], found: ThisHost, roles: Sequence[str]
 ) -> tuple[Host, Cluster]:
     """Predict this host and the cluster from the limited information that is available before the join."""
-    needs_central = greeting["needs_central"]
+    needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # nobody may have answered
     usual = [Role.COMPUTE, *([Role.CENTRAL] if needs_central else [])]
     host = found.with_roles([Role(role) for role in roles or token.scope.roles] or usual)
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)

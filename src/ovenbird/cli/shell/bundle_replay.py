@@ -40,13 +40,14 @@ class BundleClient(Client):
         url, parts = urlsplit(path), self._parts
         query = {name: values[0] for name, values in parse_qs(url.query).items()}
         name = next((name for name, entry in parts["files"].items() if entry["from"] == f"GET {url.path}"), "")
-        if not name or query.keys() - {"kind", "since_ms"}:
+        answer = self._read(name) if name else {}
+        lacks_hosts = url.path == "/v1/hosts" and "hosts" not in answer  # early builds listed only database members
+        if not name or lacks_hosts or query.keys() - {"kind", "since_ms"}:
             lacking = {entry["from"]: entry["why"] for entry in parts["missing"].values()}
             why = str(lacking.get(f"GET {url.path}", ""))
             raise Unavailable(
                 f"{self._file} does not contain that information", code="not_in_bundle", subject=path, evidence=why
             )
-        answer = self._read(name)
         if kind := query.get("kind"):
             answer["objects"] = [each for each in answer["objects"] if each["kind"].lower() == kind.lower()]
         if since := query.get("since_ms"):

@@ -18,7 +18,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
-from ovenbird.model.versions import is_older
+from ovenbird.model.versions import is_older, is_too_old
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.operations.rbac import access_mark, access_stage, later_stage, may_convert_schema, next_access_stage
 from ovenbird.plan.operations.upgrade import conversion_due_s, schema_upgrade_blockers
@@ -66,7 +66,9 @@ class Upgrade:
                     await self._check()
 
     async def _check(self) -> None:
-        if unconverted_routers(self._store.inventory):
+        if unconverted_routers(self._store.inventory) and not any(
+            is_too_old(self._recent_facts(host.name).versions) for host in self._store.cluster.hosts
+        ):
             await self._store.write(lambda: propose_conversion(self._store.state))
         facts = {host.name: self._recent_facts(host.name) for host in self._store.cluster.centrals}
         read = {name: report.reads_schema or "" for name, report in facts.items()}

@@ -16,6 +16,7 @@ from ovenbird.controller.store.marks import overwrite_marks
 from ovenbird.controller.store.proposals import ApplyOutcome, propose_objects
 from ovenbird.controller.store.records import CLUSTER_UUID
 from ovenbird.controller.store.state import DeclaredState
+from ovenbird.controller.store.too_old import running_too_old
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.objects.kinds import Declared, Router
@@ -48,6 +49,8 @@ async def _migrate(client: Client, replica: Replica, cluster: Cluster, events: E
         return True
     with suppress(OvsdbError):
         if TABLE not in client.schema.tables:
+            if await running_too_old(client):
+                return False
             database, was = Database.OVENBIRD, client.schema.version
             await client.call("convert", [database.value, packaged_schema(database)], timeout_s=CONVERT_S)
             events.emit(DATABASE_CONVERTED, database=database.value, was=was, now=packaged_version(database))
@@ -55,6 +58,8 @@ async def _migrate(client: Client, replica: Replica, cluster: Cluster, events: E
         if row is not None and not (replica.synced and "marks" in row):
             return False  # it still has the rows of the earlier schema
         if row is not None and (txn := _moved_marks(row["marks"], cluster)) is not None:
+            if await running_too_old(client):
+                return False
             await client.transact(txn)
         return True
     return False

@@ -337,7 +337,7 @@ class RunningView:
 
     def _with_report(self, evidence: Evidence, facts: HostFacts) -> Evidence:
         """Add the ports that the host reports on its switch."""
-        if facts.workloads is None:  # older agents also report the leftovers of stopped guests as strays
+        if facts.workloads is None:
             return replace(evidence, macs=facts.guest_macs)
         types = {
             port: [row.columns.get("type") for row in self._nb.index.named("Logical_Switch_Port", port)]

@@ -70,21 +70,17 @@ class LastMove:
         return {item.slot for item in config}.issuperset(self.slots)
 
 
-def _file(layout: Layout, interface: str) -> Path:
-    return layout.state_dir / f"moved-{interface}.json"
-
-
 def last_move(layout: Layout, interface: str) -> LastMove | None:
     """Return the last move of an interface, if there was one."""
     try:
-        return LastMove(**json.loads(_file(layout, interface).read_text()))
+        return LastMove(**json.loads(layout.last_move_file(interface).read_text()))
     except FileNotFoundError, ValueError:
         return None
 
 
 def forget_move(layout: Layout, interface: str) -> None:
     """Delete the record of an interface."""
-    _file(layout, interface).unlink(missing_ok=True)
+    layout.last_move_file(interface).unlink(missing_ok=True)
     remembered = layout.state_dir / "underlay.json"
     if (known := read_underlay(remembered)) and known.interface == interface:
         remembered.unlink()
@@ -95,7 +91,7 @@ def remember_move(layout: Layout, interface: str, moved: Moved, *, mtu: int) -> 
     config = plan.movable(permanent_config(moved))
     last = LastMove(bridge=moved.bridge, slots=[item.slot for item in config], uses_ra=moved.uses_ra)
     if last != last_move(layout, interface):
-        write_atomically(_file(layout, interface), json.dumps(asdict(last)))
+        write_atomically(layout.last_move_file(interface), json.dumps(asdict(last)))
     if moved.own_address:
         simple = (item.words for item in config if item.kind == plan.ROUTE and " nexthop " not in item.words)
         routes = tuple(words.replace(f" dev {plan.LINK}", "") for words in simple if plan.LINK in words)

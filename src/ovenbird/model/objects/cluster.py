@@ -228,11 +228,9 @@ class ClusterSettings(Fields):
     """With active-backup: "two-actives" accepts the risk of split brain on two hosts without a witness or fencing."""
     manage_foreign_routers: bool = since("0.2.0", False)
     """Whether Ovenbird fails over, drains and moves the routers of other systems, such as Neutron and Incus."""
-    connection_replication: Literal["planned", "continuous", "off"] = Field(
-        default="planned", exclude_if=lambda value: value == "planned"
-    )
+    connection_replication: Literal["planned", "continuous", "off"] = since("0.2.0", "planned")
     """When gateways copy connection state to each other: before "planned" moves, "continuous" too, or "off"."""
-    ipsec: Literal["off", "keys", "sending", "on"] = Field(default="off", exclude_if=lambda value: value == "off")
+    ipsec: Literal["off", "keys", "sending", "on"] = since("0.2.0", "off")
     """Whether tunnels are encrypted. Set by `ovenbird ipsec`, which passes through "keys" and "sending"."""
 
 

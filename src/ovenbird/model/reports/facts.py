@@ -176,8 +176,6 @@ class GatewayHealthReport:
     physnets: Mapping[str, Mapping[str, CheckResult]] = field(default_factory=dict)
     next_hops: Mapping[str, str] = field(default_factory=dict)
     """ExternalNetwork -> MAC address of its upstream router."""
-    neighbors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """ExternalNetwork -> IP address of a next hop -> its MAC address."""
     loss: LossReport = field(default_factory=LossReport)
     ip_paths: Mapping[str, IpPath] = field(default_factory=dict)
 

@@ -34,6 +34,8 @@ LARGE_CLUSTER = 20
 """From this many hosts, compute hosts use locks and spread their reconnections."""
 REPLY_S = 60.0
 """Time limit for a request that all these hosts make at once. To repeat it sooner would only lengthen the queue."""
+LOCKED_HEARTBEAT_S = 600.0
+"""With a lock, heartbeats only show the host's clock."""
 HELD, WATCHED = "held", "watched"
 """The values of `HostFacts.heartbeat_locks` on a compute host and on a central host."""
 

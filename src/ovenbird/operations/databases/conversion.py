@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from ovenbird.central.backups.backups import Backups
 from ovenbird.central.databases.probes import first_unsettled_member, probe_members
+from ovenbird.controller.store.marks import put_mark
 from ovenbird.install.system_setup import install, missing
-from ovenbird.model.cluster import Cluster
+from ovenbird.model.cluster import Access, Cluster
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
@@ -43,8 +44,10 @@ from ovenbird.plan.operations.conversion import (
     with_model,
 )
 from ovenbird.plan.operations.progress import Advanced, Failed, Finished, Requirements, Step, Waiting
+from ovenbird.plan.operations.rbac import access_mark
 from ovenbird.plan.pacemaker.site import prefix_length
 from ovenbird.plan.status.observation import MemberState
+from ovenbird.process.atomic_file import write_atomically
 
 
 class ConvertDatabases(ClusterWideProcedure):
@@ -154,10 +157,18 @@ class ConvertDatabases(ClusterWideProcedure):
             return announced
         if step == Convert() and change.to != RAFT and not is_externally_managed() and read_shared() is None:
             write_shared(new_shared())
+        if step == Convert() and self.service.cluster.access is Access.BY_ROLE:
+            await self._carry_over_rbac(changed)
         before = objects_from_cluster(cluster)
         specs = {key: spec for key, spec in objects_from_cluster(changed).items() if spec != before[key]}
         await self.service.store.apply([Document(key.kind, key.name, spec) for key, spec in specs.items()])
         return RESTARTING
+
+    async def _carry_over_rbac(self, converted: Cluster) -> None:
+        """Let the other database mode begin with RBAC. The other hosts follow the mark."""
+        store, stage = self.service.store, Access.BY_ROLE.value
+        write_atomically(self.layout.access_file(is_active_backup=converted.is_active_backup), f"{stage}\n")
+        await store.write(lambda: put_mark(store.state, access_mark(converted), stage, f"access: {stage}"))
 
     async def _counts(self, change: Conversion) -> str:
         """Back up the converted databases, and compare their row counts with those from before."""

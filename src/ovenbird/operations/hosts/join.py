@@ -9,6 +9,7 @@ from ovenbird.controller.hosts.join_tokens import store_token
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import JoinTokenRecord
 from ovenbird.controller.store.state import DeclaredState
+from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.explain import name_hint
 from ovenbird.model.names import NAME_PATTERN
@@ -76,6 +77,21 @@ async def check_vacant(service: ControllerService, name: str, address: str) -> N
             subject=name,
             hint=f"choose another name with --name. To replace {name}, run `ovenbird host remove {name}` first",
         )
+
+
+def check_admitting(service: ControllerService) -> None:
+    """Raise Refused if the host that serves the Ovenbird database cannot open its ports for a new one."""
+    cluster, records = service.cluster, Records(service)
+    for host in cluster.centrals:
+        is_serving = service.store.client.remote == cluster.central_remote(host, Database.OVENBIRD)
+        has_reported = host.name != service.node and host.name in service.store.state.nodes
+        if is_serving and has_reported and not records.is_reporting(host.name):
+            raise Refused(
+                f"the agent on {host.name} is not reporting, so its databases would not admit a new host",
+                code="not_ready",
+                subject=host.name,
+                hint=f"run `systemctl start ovenbird` on {host.name}, and then this command again",
+            )
 
 
 def admit_join(state: DeclaredState, name: str, requested: Host) -> Host:

@@ -170,8 +170,5 @@ def copp_meter(owner: Key) -> str:
 
 
 def copp_owner(meter: str) -> str:
-    """Return the object, as Kind/name, of a meter that `copp_meter` has named; "" for another meter.
-
-    Networks have such a meter while a controller of an earlier version is active.
-    """
-    return "/".join(meter.split("_")[1:]) if meter.startswith(("copp_Network_", "copp_Router_")) else ""
+    """Return the object, as Kind/name, of a meter that `copp_meter` has named; "" for another meter."""
+    return "/".join(meter.split("_")[1:]) if meter.startswith("copp_Router_") else ""

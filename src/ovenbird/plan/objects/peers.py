@@ -68,7 +68,7 @@ def prefixes_of(group: str, view: InventoryView, *, ipv6: bool) -> dict[str, boo
     shared = view.memoized(_shared_prefixes, ipv6)
     networks = filter(None, (view.spec(Network, name) for name in spread_of(group, view).networks))
     return {
-        prefix: prefix not in shared and not view.memoized(_hides_addresses, (network.router, ipv6))
+        prefix: prefix not in shared and _can_send_from(network, prefix, view, ipv6=ipv6)
         for network in networks
         if (prefix := network.cidr6 if ipv6 else network.cidr)
     }
@@ -89,13 +89,37 @@ def _shared_prefixes(view: InventoryView, ipv6: bool) -> frozenset[str]:
     return frozenset(shared)
 
 
-def _hides_addresses(view: InventoryView, which: tuple[str | None, bool]) -> bool:
-    """Whether a router translates all packets of one IP version that leave it. A route to a workload may bypass it."""
+def _can_send_from(network: Network, prefix: str, view: InventoryView, *, ipv6: bool) -> bool:
+    """Whether the packets of a network can reach another scope with their own source addresses."""
+    if network.router and view.memoized(_passes_addresses, (network.router, ipv6)):
+        return True
+    if network.physnet and not network.router:  # a physical router may serve it
+        return True
+    own = ip_network(prefix)
+    return any(own.overlaps(routed) for routed in view.memoized(_behind_workloads, ipv6))
+
+
+def _passes_addresses(view: InventoryView, which: tuple[str, bool]) -> bool:
+    """Whether packets of one IP version can leave a router untranslated: at a gateway port, or through a workload."""
     name, ipv6 = which
     router = view.spec(Router, name)
-    if not (router and router.externals and all(each.snat6 if ipv6 else each.snat for each in router.externals)):
+    if router is None:
         return False
-    specs = (each.spec for each in view.networks_of(name or "") if router.routes)
+    is_translated = all(each.snat6 if ipv6 else each.snat for each in router.externals)
+    return not is_translated or any(_routes_to_workloads(name, router, view, ipv6=ipv6))
+
+
+def _behind_workloads(view: InventoryView, ipv6: bool) -> tuple[IPv4Network | IPv6Network, ...]:
+    """Return the prefixes that any router reaches through a workload, such as a firewall of an isolated network."""
+    routers = ((name, each.spec) for name, each in view.of_kind("Router").items() if isinstance(each.spec, Router))
+    routed = (prefix for name, router in routers for prefix in _routes_to_workloads(name, router, view, ipv6=ipv6))
+    return tuple(prefix for prefix in routed if prefix.prefixlen)
+
+
+def _routes_to_workloads(
+    name: str, router: Router, view: InventoryView, *, ipv6: bool
+) -> Iterator[IPv4Network | IPv6Network]:
+    specs = (each.spec for each in view.networks_of(name) if router.routes)
     texts = (spec.cidr6 if ipv6 else spec.cidr for spec in specs if isinstance(spec, Network))
     inside = [ip_network(text) for text in texts if text]
-    return not any(ip_address(route.via) in prefix for route in router.routes for prefix in inside)
+    return (ip_network(route.to) for route in router.routes if any(ip_address(route.via) in each for each in inside))

@@ -135,12 +135,6 @@ def corosync_name(cluster: str, key: str) -> str:
     return cluster[: _MAX_NAME - len(suffix)] + suffix
 
 
-def name_in(text: str) -> str:
-    """Return the cluster name in a corosync.conf."""
-    found = re.search(r"^\s*cluster_name:\s*(\S+)", text, re.M)
-    return found[1] if found else ""
-
-
 def witness_clients(listing: str, name: str) -> dict[str, str]:
     """Return the address of each node ID that has this cluster name in the output of `corosync-qnetd-tool -l`."""
     section = listing.partition(f'Cluster "{name}":\n')[2].partition('\nCluster "')[0]

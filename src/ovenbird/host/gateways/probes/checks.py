@@ -26,7 +26,6 @@ from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.model.reports.loss import LossReport
 from ovenbird.ovsdb import Client
-from ovenbird.plan.chassis.switch import routed_mac
 from ovenbird.plan.gateway_host.announcing.confirmation import Upstream
 from ovenbird.plan.gateway_host.forwarding.decision import can_take_over
 from ovenbird.plan.gateway_host.probes.arp import TICK_S
@@ -94,7 +93,6 @@ class GatewayHealthChecks:
         """(physical network, or "" for the host; measurement) -> result."""
         self._macs: dict[str, str] = {}
         """Measurement -> the next hop's MAC address, as last reported."""
-        self._routed_neighbors: dict[str, dict[str, str]] = {}
         self._vswitchd_alive_s = 0.0
         """When the last request that ovs-vswitchd answered was sent (monotonic)."""
         self._probe_missed = asyncio.Event()
@@ -106,17 +104,14 @@ class GatewayHealthChecks:
         for (physnet, what), finding in sorted(self._found.items()):
             results = physnets.setdefault(physnet, {}) if physnet else host
             results[what] = finding
-        upstream, neighbors = {}, dict(self._routed_neighbors)
-        for uplink in self.uplinks.values():
-            for name, hop in uplink.hops.items():
-                if mac := self._macs.get(name):
-                    neighbors.setdefault(hop.network, {})[hop.address] = mac
-                    if hop.is_upstream and ":" not in hop.address:
-                        upstream[hop.network] = mac
+        upstream = {
+            hop.network: mac
+            for uplink in self.uplinks.values()
+            for name, hop in uplink.hops.items()
+            if (mac := self._macs.get(name)) and hop.is_upstream and ":" not in hop.address
+        }
         ip_paths = {name: result for results in self._ip_paths.values() for name, result in results.items()}
-        return GatewayHealthReport(
-            host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors, loss=self._loss, ip_paths=ip_paths
-        )
+        return GatewayHealthReport(host=host, physnets=physnets, next_hops=upstream, loss=self._loss, ip_paths=ip_paths)
 
     def note_ip_paths(self, physnet: str, results: Mapping[str, IpPath], news: IpNews) -> None:
         """Store the results of the IP probes, for the report and for the other gateways."""
@@ -266,7 +261,6 @@ class GatewayHealthChecks:
 
     def _set_networks(self, networks: Mapping[str, Spec], routers: Sequence[Spec]) -> None:
         self._set_ip_targets(networks)
-        self._set_routed_neighbors(networks)
         for physnet, probes in self.uplinks.items():
             attached = {name: spec for name, spec in networks.items() if spec.get("physnet") == physnet}
             hops = hops_to_probe(attached, routers)
@@ -275,14 +269,6 @@ class GatewayHealthChecks:
             for name in probed - hops.keys():
                 del self._found[physnet, name]
                 self._chassis.news.set()
-
-    def _set_routed_neighbors(self, networks: Mapping[str, Spec]) -> None:
-        """Report this host as the next hop of routed networks, or an older controller lets its bindings age out."""
-        self._routed_neighbors = {
-            name: {spec["gateway"]: routed_mac(spec["physnet"])}
-            for name, spec in networks.items()
-            if spec.get("physnet") in self._host.routed and spec.get("gateway")
-        }
 
     def _set_ip_targets(self, networks: Mapping[str, Spec]) -> None:
         neighbors = [neighbor.address for neighbor in self._host.bgp.neighbors] if self._host.bgp else []

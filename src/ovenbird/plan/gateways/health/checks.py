@@ -11,7 +11,6 @@ from ovenbird.model.reports.facts import CheckResult, GatewayHealthReport, State
 from ovenbird.plan.gateways.health.evidence import Evidence, Finding
 from ovenbird.plan.gateways.requirements import (
     CUT_OFF_CHECKS,
-    FLOWS,
     NEXT_HOP,
     OVN_CONTROLLER,
     ROUTE,
@@ -133,9 +132,7 @@ def _wait_s(what: str, need: Requirements, results: Sequence[CheckResult]) -> fl
 
 
 def _passes(results: Mapping[str, CheckResult], what: str) -> bool:
-    if what not in results:
-        return what == FLOWS  # earlier versions do not report it here
-    return _state(results[what]) is State.OK
+    return what in results and _state(results[what]) is State.OK
 
 
 def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
