@@ -158,6 +158,7 @@ class Run:
     def run(self, jobs: Sequence[Job]) -> None:
         """Run the jobs in order, but an extra one whenever none runs. Those that must be alone come last."""
         waiting = sorted(jobs, key=lambda job: job.is_alone)
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # in a shell's background, jobs would ignore it
         try:
             while (waiting or self._running) and not (self.has_failed and self._stops_early):
                 if job := next(filter(self._can_start, waiting), None):
