@@ -60,7 +60,7 @@ def test_stored_router_of_the_first_form_is_read_and_converted_with_its_addresse
     state = DeclaredState()
     state.inventory = Inventory([*(each for each in inventory if each.key != KEY), read_object(row)])
     assert is_moved_by_the_controller(state.inventory)
-    (change,) = propose_conversion(state).result.changes
+    (change,) = propose_conversion(state).outcome.changes
     assert change.new.assigned == router(inventory).assigned
     with pytest.raises(UserError):
         applied(Inventory(), "mode: active-active, failover: controller")

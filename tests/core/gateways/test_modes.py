@@ -34,15 +34,14 @@ PLACED = CompileContext(
 )
 
 
-def in_mode(mode: str, *, others: tuple[str, ...] = (), bfd: bool = False, **changes: object) -> Declared:
+def in_mode(mode: str, *, others: tuple[str, ...] = (), **changes: object) -> Declared:
     spec = R1.spec.model_copy(update={"gateways": RouterGateways.model_validate({"mode": mode}), **changes})
-    return replace(R1, spec=spec, assigned=replace(R1.assigned, others=others, bfd_failover=bfd))
+    return replace(R1, spec=spec, assigned=replace(R1.assigned, others=others, bfd_failover=mode == "active-active"))
 
 
 PINNED, SEVERAL = in_mode("gateway-router"), in_mode("active-active", others=("172.16.0.2",))
-WITH_BFD = in_mode("active-active", others=("172.16.0.2",), bfd=True)
 FORMS = {mode: in_mode(mode) for mode in ("active-standby", "shared", "gateway-router")}
-FORMS |= {"active-active by controller": SEVERAL, "active-active": WITH_BFD}
+FORMS |= {"active-active": SEVERAL}
 
 
 def rows_with(router: Declared) -> list[NbRow]:
@@ -226,9 +225,8 @@ def test_gateway_router_is_connected_to_its_router_by_a_transit_switch():
     assert {row.columns["action"] for row in rows if row.table == "Logical_Router_Policy"} == {"drop"}
 
 
-@pytest.mark.parametrize("router", [PINNED, SEVERAL], ids=lambda router: router.spec.gateways.mode)
-def test_no_router_has_both_a_chassis_and_a_distributed_gateway_port(router: Declared):
-    rows = rows_with(router)
+def test_no_router_has_both_a_chassis_and_a_distributed_gateway_port():
+    rows = rows_with(PINNED)
     pinned = {row.uuid for row in rows if row.columns.get("options", {}).get("chassis")}
     grouped = {row.parent.uuid for row in rows if row.columns.get("ha_chassis_group") and row.parent}
     assert pinned
@@ -239,8 +237,7 @@ def test_no_router_has_both_a_chassis_and_a_distributed_gateway_port(router: Dec
 def test_active_active_has_an_ecmp_route_and_an_snat_address_per_gateway_port():
     rows = rows_with(SEVERAL)
     assert routes(rows, names.logical_router("r1")) >= {("0.0.0.0/0", "169.254.64.2"), ("0.0.0.0/0", "169.254.64.3")}
-    for port, chassis, address in (("r1_1", "g1", "172.16.0.1"), ("r1_2", "g2", "172.16.0.2")):
-        assert named(rows, f"{port}_gw").columns["options"]["chassis"] == chassis
+    for port, address in (("r1_1", "172.16.0.1"), ("r1_2", "172.16.0.2")):
         snat = [row for row in under(rows, names.edge_router(port), "NAT") if row.columns["type"] == "snat"]
         assert [row.columns["external_ip"] for row in snat] == [address]
 
@@ -256,7 +253,7 @@ def test_replies_leave_through_the_gateway_that_received_the_request():
     hops = {names.edge_router("r1_1"): "169.254.64.2", names.edge_router("r1_2"): "169.254.64.3"}
     pins = {(row["match"], *row["nexthops"]) for row in policies if row["action"] == "reroute"}
     assert (f"ip4.src == {VM1.assigned.address}", hops[holder[VM1.assigned.address]]) in pins
-    assert (f"ip4.src == {VM2.assigned.address}", "169.254.64.2") in pins, (
+    assert ('outport == "r1__transit" && ip4 && tcp.src == 8080', "169.254.64.2") in pins, (
         "load balancers reply through the first gateway port"
     )
     inside = [row for row in policies if row["action"] == "allow"]

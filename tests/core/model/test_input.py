@@ -32,7 +32,7 @@ def problem_of(text: str) -> Problem:
     return problem
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_all_supported_encodings_and_line_endings_parse_the_same(encoding: str, line_end: str) -> None:
     text = f"# Büro\n{PORT}".replace("\n", line_end)
@@ -43,8 +43,7 @@ def test_all_supported_encodings_and_line_endings_parse_the_same(encoding: str, 
     ("data", "line", "message"),
     [
         (b"kind: Port\n# B\xfcro\n", 2, "byte 0xFC is not valid UTF-8"),
-        (PORT.encode("utf-16-le"), 1, "may be UTF-16 without a byte order mark"),
-        (b"\xff\xfek", 0, "has a UTF-16 byte order mark but cannot be decoded"),
+        (b"\xff\xfek", 1, "is not valid UTF-16"),
     ],
 )
 def test_undetectable_encoding_is_not_guessed(data: bytes, line: int, message: str) -> None:

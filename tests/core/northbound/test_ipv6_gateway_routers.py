@@ -39,7 +39,7 @@ def in_mode(mode: str, **more: object) -> Declared:
     gateways = RouterGateways.model_validate({"mode": mode})
     router = changed(R1_6, gateways=gateways, **more)
     others = ("172.16.0.2",) if mode == "active-active" else ()
-    return replace(router, assigned=replace(router.assigned, others=others))
+    return replace(router, assigned=replace(router.assigned, others=others, bfd_failover=bool(others)))
 
 
 def all_rows(objects: dict[Key, Declared]) -> list[NbRow]:
@@ -116,7 +116,7 @@ def test_load_balancer_and_its_replies_use_the_first_gateway_router() -> None:
     announced = [named(found, f"public_to_{name}_gw").columns["external_ids"][ANNOUNCED6] for name in ("r1_1", "r1_2")]
     assert [VIP6 in text.split() for text in announced] == [True, False]
     pins = {row.columns["match"]: row.columns["nexthops"] for row in found if "nexthops" in row.columns}
-    assert pins[f"ip6.src == {VM2_ADDRESS}"] == {"fd6f:7665:6e62:40::2"}
+    assert pins['outport == "r1__transit" && ip6 && tcp.src == 8080'] == {"fd6f:7665:6e62:40::2"}
 
 
 def test_external_static_routes_use_the_gateway_router() -> None:

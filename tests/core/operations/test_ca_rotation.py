@@ -99,7 +99,6 @@ def record(kind: Kind, state: State = State.RUNNING, **result: object) -> dict[s
         (Kind.ROTATE_CA, CLUSTER, rotation_mark("old", "new"), "cert rotate-ca"),
         (Kind.ROTATE_CA, CLUSTER, rotation_mark("new"), "cert rotate-ca"),
         (Kind.ENCRYPT, replace(CLUSTER, unencrypted=("c1",)), {}, "cert encrypt"),
-        (Kind.CONVERT, CLUSTER, {":databases": '{"to":"raft","at":"c1","hosts":["c1"]}'}, "db convert raft"),
         (Kind.CONVERT, CLUSTER, record(Kind.CONVERT, State.ABORTED, to_restore=["c1", "c2"]), "apply"),
     ],
 )

@@ -43,7 +43,7 @@ def test_stage_advances_once_every_central_host_is_ready(
 def test_blocking_hosts_are_named() -> None:
     assert list(access_blockers(Access.SHARED, {"c1": SHARED, "c2": BLIND, "c3": None})) == [
         "c2 cannot reach 10.0.0.2:6645",
-        "c3 is down or runs an older version of Ovenbird",
+        "c3 is down or has not been upgraded",
     ]
 
 

@@ -86,6 +86,7 @@ NEAR_MISSES = {
     "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
     "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
     "agent.repair_withheld": reporting(daemons={"bird": DaemonReport(activity="it is hung")}),
+    "host.too_old": reporting(versions={"ovenbird": "0.2.0"}),
     "host.unknown": reporting(switch={"flows": CheckResult(State.UNKNOWN)}),
     "host.feature_off": reporting(features_off={}),
     "host.bond": reporting(bonds={"bond0": BondReport(up=("a",))}),
