@@ -15,7 +15,7 @@ from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
 from tests.hosts.wires import UNDERLAY, Wires
 
-USER, PASSWORD = "ha", "secret"
+USER, PASSWORD = "ha", "Mk7r2Qx9bmc"
 _SECRET = "/root/card"
 _CONF = """\
 name "{name}"

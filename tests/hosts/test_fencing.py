@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster, remove_and_reinstall
-from tests.hosts.bmc import Bmc, fencing_command, simulated_bmcs
+from tests.hosts.bmc import PASSWORD, Bmc, fencing_command, simulated_bmcs
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
 from tests.hosts.wires import UNDERLAY, Wires
@@ -119,6 +119,16 @@ def test_writes_resume_through_the_load_balancer_after_a_switchover(site: Trio) 
 @pytest.mark.parametrize("role", ["active", "standby"])
 def test_removal_of_the_package_fences_no_host(site: Trio, role: str) -> None:
     remove_and_reinstall(site, role)
+
+
+@pytest.mark.usefixtures("cards")
+def test_password_of_a_bmc_is_in_no_bundle_log_or_event(site: Trio) -> None:
+    for host in active_and_standby(site):
+        host.do("ovenbird", "bundle", "/root/bundle.tar.gz", timeout_s=180)
+        readers = "tar -xOf /root/bundle.tar.gz; journalctl; cat /var/log/ovenbird/*.log; ovenbird events -o json"
+        text = host.do("sh", "-c", f"({readers}) | tr -cd '[:print:]\\n'", timeout_s=120)
+        assert "ovenbird-fence-" in text
+        assert PASSWORD not in text
 
 
 def freeze(machine: Machine) -> None:

@@ -191,6 +191,9 @@ async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = F
     site.start("c3")
     await eventually(lambda: have_leaders(site, "c2"), within_s=WITHIN_S)
     await write_everywhere(site, "later", 4, seen_on="c2")
+    if c1_can_win:
+        ahead = [last - now for last, now in zip(last_terms, await terms(site, "c2"), strict=True)]
+        assert min(ahead) > 0, "the elections of c2 and c3 have used up the lead of c1"
 
 
 async def reported_losses(site: Site, on: str = "c2") -> dict[str, dict[str, Any]]:
