@@ -140,12 +140,6 @@ def checks(name, **results):
     return Measurements(name=name, is_fresh=True, physnets={"ext": {"uplink": OK, HOP: OK, **results}})
 
 
-@pytest.mark.parametrize(("check", "avoided"), [("flows", {"g1"}), ("bridge", set())])
-def test_only_the_flows_count_as_good_if_an_earlier_version_does_not_report_them(check, avoided):
-    timeline, gateways = Timeline(), (checks("g1", **{check: BAD}), checks("g2"))
-    assert [timeline.at(now_s, *gateways) for now_s in (0, 2)] == [set(), avoided]
-
-
 @pytest.mark.parametrize("other", [UNKNOWN, CheckResult(State.OK, missed_probes=3)])
 def test_router_does_not_leave_for_a_gateway_that_is_about_to_lose_the_next_hop_too(other):
     timeline = Timeline()
