@@ -80,6 +80,10 @@ class Databases:
             run, "ovn-nbctl", "-t", "8", f"--db={','.join(self.remotes[Database.NB])}", *command
         )
 
+    async def workload_ports(self) -> list[str]:
+        """Return the names of NB's switch ports, except those of DHCP servers."""
+        return [name for name in await self.column("Logical_Switch_Port", "name") if not name.endswith("_dhcp")]
+
     async def column(self, table: str, column: str) -> list[str]:
         """Return the sorted values of one column of an NB table."""
         text = await self.nbctl("--bare", f"--columns={column}", "list", table)

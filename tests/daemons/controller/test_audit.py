@@ -26,7 +26,7 @@ async def test_audit_reports_differences_without_repairing_them(dbs: Databases) 
         await dbs.nbctl("lsp-del", "vm1")
         found = await eventually(lambda: audit_with_steps(service), within_s=5)
         assert any("Logical_Switch_Port" in text for text in found["shown"])
-        assert await dbs.column("Logical_Switch_Port", "name") == ["vm2"]
+        assert await dbs.workload_ports() == ["vm2"]
 
 
 async def audit_with_steps(service) -> dict | None:

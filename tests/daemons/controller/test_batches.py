@@ -105,7 +105,7 @@ async def test_next_controller_unpacks_what_a_killed_controller_left(
         await eventually(lambda: service.events.named(BATCH_UNPACKED), within_s=30)
         assert store.revision == service.store.revision == revision
         await assert_unpacked(service.store, PORTS + 1)
-        assert len(await dbs.column("Logical_Switch_Port", "name")) == PORTS
+        assert len(await dbs.workload_ports()) == PORTS
 
 
 async def declared_revision(store: Store) -> int:

@@ -49,7 +49,7 @@ async def test_applied_objects_are_in_nb_and_deleted_ones_are_gone(dbs: Database
     assert [change.action for change in outcome.changes] == ["create"] * 3
     await in_nb(service)
     assert "blue" in (await dbs.column("Logical_Switch", "name"))[0]
-    assert len(await dbs.column("Logical_Switch_Port", "name")) == 2
+    assert len(await dbs.workload_ports()) == 2
     assert await dbs.column("Address_Set", "name") == [CONTROL_NAME]
     await service.store.delete([Key("Port", "vm2"), Key("Port", "vm1"), Key("Network", "blue")])
     await in_nb(service)
@@ -65,7 +65,7 @@ async def test_large_change_is_written_once(dbs: Databases, service: ControllerS
     ports = [port(f"vm{number}", "wide") for number in range(BULK_OPERATIONS)]
     await service.store.apply(documents(*ports))
     await in_nb(service)
-    assert len(await dbs.column("Logical_Switch_Port", "name")) == BULK_OPERATIONS
+    assert len(await dbs.workload_ports()) == BULK_OPERATIONS
     # Several audits later, nothing else has been written.
     beat = service.nb.last_control.beat
     await eventually(lambda: service.nb.last_control.beat > beat, within_s=10)
@@ -105,7 +105,7 @@ async def test_foreign_rows_are_not_touched(dbs: Databases, service: ControllerS
     await in_nb(service)
     assert [await dbs.nbctl("list", table, name) for table, name in FOREIGN] == before
     assert "guest" in await dbs.nbctl("lsp-list", ours)
-    assert await dbs.column("Logical_Switch_Port", "name") == ["guest", "p1", "vm2"]
+    assert await dbs.workload_ports() == ["guest", "p1", "vm2"]
 
 
 FOREIGN = [("Logical_Switch", "theirs"), ("Logical_Switch_Port", "p1"), ("Logical_Router", "lr")]
@@ -124,7 +124,7 @@ async def test_drift_is_repaired_immediately_and_logged(dbs: Databases, service:
     assert "addresses" in event.fields["steps"][0]
     await dbs.nbctl("lsp-del", "vm2")
     await eventually(lambda: service.events.counts[DRIFT_REPAIRED] == 2, within_s=5)
-    assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
+    assert await dbs.workload_ports() == ["vm1", "vm2"]
     assert service.reconciler.drift_repaired == 2
 
 
@@ -137,7 +137,7 @@ async def test_new_leader_finds_drift_from_before_its_election(dbs: Databases) -
     async with dbs.candidate("c2") as second:
         await eventually(lambda: second.events.counts[DRIFT_REPAIRED], within_s=10)
         assert second.events.named(DRIFT_REPAIRED)[0].fields["objects"] == ["Port/vm1"]
-        assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
+        assert await dbs.workload_ports() == ["vm1", "vm2"]
 
 
 async def test_name_conflict_affects_only_that_object(dbs: Databases, service: ControllerService) -> None:
@@ -147,11 +147,11 @@ async def test_name_conflict_affects_only_that_object(dbs: Databases, service: C
     assert [trouble.code for trouble in service.problems[Key("Port", "vm1")]] == ["name_taken"]
     assert "vm1" in service.problems[Key("Port", "vm1")][0].detail
     assert list(service.problems) == [Key("Port", "vm1")]
-    assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
+    assert await dbs.workload_ports() == ["vm1", "vm2"]
     await dbs.nbctl("ls-del", "theirs")
     await eventually(lambda: not service.problems, within_s=10)
     assert service.events.counts[PROBLEM_CLEARED] == 1
-    assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
+    assert await dbs.workload_ports() == ["vm1", "vm2"]
 
 
 async def test_object_rejected_by_nb_does_not_block_the_others(
@@ -168,12 +168,12 @@ async def test_object_rejected_by_nb_does_not_block_the_others(
     monkeypatch.setattr(reconcile, "compile_object", spoil)
     await service.store.apply(documents(BLUE, *(port(f"vm{n}", "blue") for n in range(8))))
     await in_nb(service)
-    assert await dbs.column("Logical_Switch_Port", "name") == [f"vm{n}" for n in (0, 1, 2, 4, 5, 6, 7)]
+    assert await dbs.workload_ports() == [f"vm{n}" for n in (0, 1, 2, 4, 5, 6, 7)]
     assert list(service.problems) == [Key("Port", "vm3")]
     assert service.problems[Key("Port", "vm3")][0].code == "refused"
     monkeypatch.undo()
     await eventually(lambda: not service.problems, within_s=15)
-    assert len(await dbs.column("Logical_Switch_Port", "name")) == 8
+    assert len(await dbs.workload_ports()) == 8
 
 
 async def test_router_is_placed_on_gateways_and_keeps_its_priorities(dbs: Databases) -> None:
@@ -293,5 +293,5 @@ async def test_failed_task_restarts_from_scratch(
     await service.store.apply(documents(port("vm2", "blue")), timeout_s=20)
     await in_nb(service)
     await eventually(lambda: service.store.inventory.get(Key("Port", "vm2")), within_s=10)
-    assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
+    assert await dbs.workload_ports() == ["vm1", "vm2"]
     assert "planted" in service.events.named(TASK_FAILED)[0].fields["error"]

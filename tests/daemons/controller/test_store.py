@@ -271,4 +271,4 @@ async def test_no_acknowledged_change_is_lost_or_doubled_when_leaders_are_killed
             assert sorted(acknowledged.values()) == list(range(2, 82))
             assert await stored(dbs) == sorted([*acknowledged, "blue"])
             await eventually(lambda: one.nb.last_control.revision == 81, within_s=30)
-            assert await dbs.column("Logical_Switch_Port", "name") == sorted(acknowledged)
+            assert await dbs.workload_ports() == sorted(acknowledged)

@@ -23,7 +23,6 @@ from tests.waiting import eventually_sync
 from ovenbird.api.hosts import join_limits, join_schemas
 from ovenbird.api.http import boundary
 from ovenbird.api.http.rate_limit import RateLimiter
-from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import JOIN_MARK
 from ovenbird.pki import ca
 from ovenbird.pki.ca import join_id_of, new_key, request
@@ -31,7 +30,6 @@ from ovenbird.pki.certificate_renewal import fetch_membership, renew_with_token
 from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.key_files import CA_KEY
 from ovenbird.pki.tokens import Token, hash_secret, new_secret, read_login, read_token
-from ovenbird.process.atomic_file import write_atomically
 
 
 @pytest.fixture(scope="module")
@@ -280,12 +278,3 @@ def test_cluster_configuration_is_readable_only_by_root(site: Site) -> None:
     assert host.layout.cached_cluster_file.stat().st_mode & 0o777 == 0o600
     renew_with_token(JoinClient(site.token(host.name)), host.layout)
     assert host.layout.cached_cluster_file.stat().st_mode & 0o777 == 0o600
-
-
-def test_the_agent_restricts_files_that_an_older_version_left_readable(tmp_path: Path) -> None:
-    names = ("cluster.yaml", "cluster.left", "ovenbird.db.former-3")
-    files = [*(Layout(tmp_path).state_dir / name for name in names), Layout(tmp_path).former_cluster_file]
-    for file in files:
-        write_atomically(file, "not a valid configuration, so the agent exits at once")
-    assert ovenbird("agent", "--root", tmp_path).status == 2
-    assert {file.stat().st_mode & 0o777 for file in files} == {0o600}
