@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.plan.databases.lineage import Order, compare, read_lineage
+from ovenbird.plan.databases.lineage import MAX_SPANS, Order, compare, read_lineage
 from ovenbird.plan.databases.terms import Confirmation, Copy, NbPosition, StoredTerm, fork
 from ovenbird.plan.pacemaker.promotion import (
     Archive,
@@ -142,12 +142,18 @@ def test_comparison_of_two_copies(other, order):
 
 @pytest.mark.parametrize(
     ("archived", "active", "parted"),
-    [("4a 5b", "4a 5b", ""), ("4a 5b", "4a 5b 6c 7d", "6c"), ("4a 5b 6x", "4a 5b", "6x"), ("4a 5b", "8e 9f", "")],
-    ids=["replica", "failover", "split-brain", "expired"],
+    [
+        ("4a 5b", "4a 5b", ""),
+        ("4a 5b", "4a 5b 6c 7d", "6c"),
+        ("4a 5b 6x", "4a 5b", "6x"),
+        ("2a", "4e", "2a"),
+        ("4a 5b", " ".join(f"{number}e" for number in range(8, 8 + MAX_SPANS)), ""),
+    ],
+    ids=["replica", "failover", "split-brain", "never-replicated", "expired"],
 )
 def test_term_at_which_an_archive_and_its_cluster_parted(archived, active, parted):
     def terms(text: str) -> list[StoredTerm]:
-        numbers = {word: int(word[0]) for word in text.split()}
+        numbers = {word: int(word[:-1]) for word in text.split()}
         return [StoredTerm(id=word, number=n, host="h1", first=n, nb=NbPosition(beat=n)) for word, n in numbers.items()]
 
     found = fork(terms(archived), terms(active))

@@ -37,7 +37,7 @@ from ovenbird.model.objects.kinds import Host, Key
 from ovenbird.model.records.marks import TABLE as RECORDS
 from ovenbird.model.records.marks import UUID_MARK
 from ovenbird.model.records.pause import current_pause
-from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
+from ovenbird.ovsdb import Backoff, Client, DeadlineExceeded, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
 from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.capabilities import Capabilities
@@ -390,15 +390,13 @@ class Store:
 
     # Keeping the state in sync.
 
-    async def _await_replica(self) -> None:
-        if self._replica.synced:
-            await asyncio.sleep(POLL_S)
-        with contextlib.suppress(OvsdbError):
-            await self._replica.ready(timeout_s=INIT_TIMEOUT_S)
-
     async def _pump(self) -> None:
-        while not (self._replica.synced and self._replica.has(RECORDS)):  # an older schema is being converted
-            await self._await_replica()
+        def is_converted(replica: Replica) -> bool:
+            return replica.synced and replica.has(RECORDS)
+
+        while not is_converted(self._replica):
+            with contextlib.suppress(DeadlineExceeded):
+                await self._replica.wait_until(is_converted, timeout_s=POLL_S)
         # Start from scratch: the first change set is the full content.
         self.state, session = DeclaredState(self.state.version), None
         async for changes in self._replica.changes():

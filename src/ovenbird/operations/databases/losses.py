@@ -10,7 +10,7 @@ import logging
 import os
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from itertools import islice
@@ -30,7 +30,7 @@ from ovenbird.model.records.losses import CHANGES_LOST, Loss, LostChanges
 from ovenbird.operations.databases.losses_search import Question
 from ovenbird.ovsdb import Client, OvsdbError, PermissionDenied, Transaction, WaitFailed
 from ovenbird.plan.databases.lineage import first_difference, merged, read_lineage
-from ovenbird.plan.databases.terms import TERMS, StoredTerm, fork, read_copy
+from ovenbird.plan.databases.terms import TERMS, StoredTerm, fork, is_forgotten, read_copy
 from ovenbird.plan.raft.peer_reports import Reports, recovered_at
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.system.keys import tls_of, tls_options
@@ -107,7 +107,9 @@ class Losses:
     async def _examine(self, record: ArchiveRecord) -> ArchiveRecord | None:
         """Return the record with what was lost, or None while the cluster's leader has not reported."""
         if not is_clustered(Path(record.archive)):
-            return replace(record, lost=await self._unreplicated_changes(record))
+            terms = await self._terms()
+            is_disposable = record.is_disposable and not is_forgotten(record.terms, terms)
+            return replace(record, lost=await self._unreplicated_changes(record, terms), is_disposable=is_disposable)
         if record.position.diverged_at:  # first, because the hosts' reports may depend on it
             with self._retried(record):
                 await self._resynchronize(record, was_read=False)
@@ -136,10 +138,10 @@ class Losses:
             return LostChanges()
         return await self._search(question)
 
-    async def _unreplicated_changes(self, record: ArchiveRecord) -> LostChanges:
+    async def _unreplicated_changes(self, record: ArchiveRecord, terms: Sequence[StoredTerm]) -> LostChanges:
         """Return what a copy of an active-backup database has and the active one lacks."""
         question = Question(database=record.database, archive=record.archive)
-        parted = fork(record.terms, await self._terms())
+        parted = fork(record.terms, terms)
         if record.database is Database.OVENBIRD:
             question = replace(question, shared_revision=parted.revision if parted and record.terms else None)
             return await self._search(await self._with_history(question))

@@ -155,16 +155,21 @@ def safety(written: Lineage, active: Copy, centrals: Collection[str]) -> Safety:
     return Safety.SAFE
 
 
+def is_forgotten(archived: Sequence[StoredTerm], active: Sequence[StoredTerm]) -> bool:
+    """Whether a copy is older than all terms that its cluster still stores, so that they cannot be compared."""
+    return bool(archived) and len(active) >= MAX_SPANS and active[0].number > archived[-1].number
+
+
 def fork(archived: Sequence[StoredTerm], active: Sequence[StoredTerm]) -> StoredTerm | None:
     """Return the term at whose beginning an archived copy and its cluster parted.
 
-    Returns None if the copy is a replica of the cluster's current term, or is older than all of its terms.
+    Returns None if the copy is a replica of the cluster's current term, or if the cluster has forgotten its terms.
     """
     if not archived:
         return active[-1] if active else None
     shared = {term.id for term in archived} & {term.id for term in active}
     last_shared = max((term.number for term in active if term.id in shared), default=0)
-    if not (shared or (active and active[0].number <= archived[-1].number)):
+    if not active or is_forgotten(archived, active):
         return None
     later = (term for term in (*archived, *active) if term.number > last_shared)
     return min(later, key=lambda term: (term.nb.beat, term.first), default=None)
