@@ -85,10 +85,10 @@ async def test_rows_that_depend_on_the_version_follow_a_conversion_at_once(tmp_p
                 )
             )
             rows = service.nb.index.rows
-            await eventually(lambda: len(rows("Logical_Router_Policy")) == 2, within_s=30)
+            await eventually(lambda: len(rows("Logical_Router_Policy")) == 3, within_s=30)
             words = ["ovsdb-client", "convert", dbs.remotes[Database.NB][0], after]
             await asyncio.to_thread(subprocess.run, words, check=True, timeout=20)
-            await eventually(lambda: (len(rows("Logical_Router_Policy")), len(rows("QoS"))) == (1, 1), within_s=20)
+            await eventually(lambda: (len(rows("Logical_Router_Policy")), len(rows("QoS"))) == (2, 1), within_s=20)
             assert service.reconciler.drift_repaired == 0
 
 
