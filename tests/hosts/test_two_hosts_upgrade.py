@@ -36,7 +36,7 @@ def test_upgrade_loses_no_change_and_ends_with_confirmed_ones(
     with create_cluster(release, of_commit(LAST_RELEASE, release), disks / first, wires) as site:
         here, there = active_and_standby(site)
         for machine in site.all:
-            machine.place(PACKAGE).write_bytes(package.read_bytes())
+            machine.path(PACKAGE).write_bytes(package.read_bytes())
         with writing(there, "upgrade") as count, site.no_packet_loss():
             await_more(count)
             site.install(there if first == "standby" else here)
