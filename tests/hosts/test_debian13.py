@@ -1,4 +1,4 @@
-"""Runs the whole product on Debian 13, whose OVN, Open vSwitch and Python are two years newer than Debian 12's.
+"""Runs the whole product on Debian 13, whose OVN and Open vSwitch are two years newer than Debian 12's.
 
 `scripts/test-debian13` runs any other test there.
 """
