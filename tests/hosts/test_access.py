@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -195,33 +196,37 @@ def test_removed_host_is_blocked_and_ca_rotation_invalidates_its_keys_under_1000
     trio: Trio,
 ) -> None:
     eventually_sync(trio.reaches_all, within_s=120, every_s=1)
-    first, removed = trio.all[0], trio.all[2]
+    first, member, removed = trio.all
     removed.do("cp", "-rL", KEYS, "/root/old")
+    shutil.copytree(removed.path("/root/old"), member.path("/root/old"))
     keys = "--private-key=/root/old/host-key.pem --certificate=/root/old/host.pem --ca-cert=/root/old/ca.pem"
     remote = f"ssl:{first.address}:6642"
 
-    def is_let_in() -> bool:
-        return removed.run("sh", "-c", f"ovsdb-client --timeout=5 {keys} list-dbs {remote}").ok
+    def is_let_in(machine: Machine) -> bool:
+        return machine.run("sh", "-c", f"ovsdb-client --timeout=5 {keys} list-dbs {remote}").ok
 
-    def watching() -> str:
+    def watching(machine: Machine) -> str:
         command = f"ovsdb-client {keys} monitor {remote} OVN_Southbound SB_Global > /root/seen 2>&1 & echo $!"
-        pid = removed.do("sh", "-c", command).strip()
-        eventually_sync(lambda: removed.read("/root/seen"), within_s=30)
+        pid = machine.do("sh", "-c", command).strip()
+        eventually_sync(lambda: machine.read("/root/seen"), within_s=30)
         return pid
 
-    pid = watching()
+    pid = watching(removed)
     first.do("ovenbird", "port", "detach", "vm3")
     first.do("ovenbird", "host", "remove", "h3", timeout_s=120)
     eventually_sync(lambda: not removed.run("kill", "-0", pid).ok, within_s=60)
-    assert not is_let_in()
+    assert not is_let_in(removed)
 
     device = json.loads(removed.do("ip", "-j", "route", "get", first.address))[0]["dev"]
     removed.do("ip", "address", "add", f"{UNDERLAY}.77/24", "dev", device)
     removed.do("ip", "route", "replace", first.address, "dev", device, "src", f"{UNDERLAY}.77")
-    eventually_sync(is_let_in, within_s=30, every_s=1)
-    pid = watching()
+    removed.do("ping", "-c1", "-W10", first.address)
+    assert not is_let_in(removed)
+
+    eventually_sync(lambda: is_let_in(member), within_s=30, every_s=1)  # its keys still work from an admitted address
+    pid = watching(member)
     with trio.no_packet_loss("vm2", "192.168.1.11"), changing(trio, "ca", CHANGES):
         result = first.run("ovenbird", "cert", "rotate-ca", timeout_s=400)
     assert result.ok, result.stderr
-    eventually_sync(lambda: not removed.run("kill", "-0", pid).ok, within_s=30)
-    assert not is_let_in()
+    eventually_sync(lambda: not member.run("kill", "-0", pid).ok, within_s=30)
+    assert not is_let_in(member)
