@@ -276,7 +276,7 @@ class Reference:
             prefix: (router, port)
             for prefix, router, suffix, follows_snat in prefixes
             for port in reversed(self.gateway_ports(router).values())
-            if f"address{suffix}" in port and not (follows_snat and port[f"snat{suffix}"])
+            if f"address{suffix}" in port and not (follows_snat and port.get(f"snat{suffix}"))
         }
 
     def _route(self, router: str, packet: Packet) -> Iterator[Outcome]:

@@ -10,7 +10,7 @@ from contextlib import aclosing, suppress
 from pathlib import Path
 
 from ovenbird.host.conntrack.table import BATCH, COMMAND_S, SETTLE_S, Conntrack, sweep_when_due
-from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.ovsdb import Client, Replica, Row, Transaction
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.capabilities import NAT_STAGES
@@ -74,6 +74,8 @@ class NatSweep:
         self._owners_file = owners_file
         self._owners: addresses.Owners = json.loads((owners_file and read_or_empty(owners_file)) or "{}")
         self._have_ports_changed = False
+        self._former_ports: list[Row] = []
+        """The bindings that were deleted or given other addresses since the last pass. No pass may have seen them."""
         self._vacant: dict[tuple[str, str], float] = {}
         """When each address lost its port, as long as the workload may still be sending."""
         self._translations = Translations()
@@ -92,7 +94,9 @@ class NatSweep:
             async for changes in self._replica.changes():
                 for table, uuid, before, row in changes.rows:
                     if table == "Port_Binding":
-                        self._have_ports_changed |= before is None or row is None or before["mac"] != row["mac"]
+                        if before is None or row is None or before["mac"] != row["mac"]:
+                            self._have_ports_changed = True
+                            self._former_ports += filter(None, [before])
                         continue
                     if table == "Datapath_Binding":
                         self._translations.read_datapath(uuid, row)
@@ -144,9 +148,13 @@ class NatSweep:
         if not (self._owners_file and (self._have_ports_changed or self._is_forced)):
             return self._owners, set()
         self._have_ports_changed = False
-        owners = addresses.owners_of(self._replica.table("Port_Binding").values())
-        taken = {(router, address) for router, address in self._vacant if address in owners.get(router, ())}
-        return owners, taken | addresses.released(self._owners, owners, set(map(router_of, routers)))
+        former, self._former_ports = self._former_ports, []
+        bindings, local = self._replica.table("Port_Binding").values(), set(map(router_of, routers))
+        owners = addresses.owners_of(bindings)
+        lost = {(router, address) for router, address in self._vacant if address in owners.get(router, ())}
+        if former:
+            lost |= addresses.released(addresses.owners_of((*bindings, *former)), owners, local)
+        return owners, lost | addresses.released(self._owners, owners, local)
 
     def _note_owners(self, owners: addresses.Owners, lost: Iterable[tuple[str, str]]) -> None:
         now_s = time.monotonic()
