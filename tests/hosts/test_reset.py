@@ -173,8 +173,8 @@ def test_replaced_hosts_that_return_together_stop(site: Site, tmp_path: Path) ->
     eventually_sync(lambda: pings(site), within_s=WAIT_S, every_s=1)
 
     def is_shut_out() -> bool:
-        rules = site.h1.do("nft", "list", "table", "inet", "ovenbird_central").splitlines()
-        return any("tcp reset" in rule and all(each.address in rule for each in lost) for rule in rules)
+        rules = site.h1.do("nft", "list", "table", "inet", "ovenbird_central")
+        return "tcp reset" in rules and site.h1.address in rules and not any(each.address in rules for each in lost)
 
     eventually_sync(is_shut_out, within_s=WAIT_S, every_s=1)
     assert result(site.h1, "status")["cluster_uuid"] == uuid

@@ -62,6 +62,8 @@ def situations(model: Reference, *, every: int = 1) -> dict[Situation, list[Pack
     found: dict[Situation, list[Packet]] = {}
     for packet in itertools.islice(_packets(model), 0, None, every):
         outcomes = model.outcomes(packet)
+        if packet.sender == OUTSIDE and packet.source_port and any(each.reason == "routers_own" for each in outcomes):
+            continue  # both ports are fixed, so it may belong to a connection that SNAT has made for another packet
         features = {feature for each in outcomes for feature in (*each.path, each.reason or "arrives")}
         origin = _origin(model, packet)
         found.setdefault((f"from {origin}", f"IPv{packet.suffix or 4}", *sorted(features)), []).append(packet)
