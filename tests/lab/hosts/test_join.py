@@ -424,8 +424,8 @@ def recover_first_host(lab: Lab) -> None:
 
 
 def is_shut_out(lab: Lab, node: Node) -> bool:
-    rules = lab.node("c1").run(["nft", "list", "table", "inet", "ovenbird_central"]).stdout.splitlines()
-    return any("reset" in rule and node.address in rule for rule in rules)
+    rules = lab.node("c1").run(["nft", "list", "table", "inet", "ovenbird_central"]).stdout
+    return "tcp reset" in rules and not re.search(rf"\b{re.escape(node.address)}\b", rules)
 
 
 @pytest.mark.destructive
