@@ -180,6 +180,8 @@ class Reference:
         ]
         peers = {name for rule in rules for key in ("from_groups", "to_groups") for name in rule.get(key, ())}
         is_inside = owner and self.router(owner) == router and "redirect" not in self.routers[router]["gateways"]
+        if is_inside and packet.sender == owner and self.routers[router]["gateways"]["mode"] == "gateway-router":
+            return False  # that translates its own addresses before the packet leaves
         return bool(is_inside and peers & self.groups(owner))
 
     def _reserves_port_53(self, port: str) -> bool:
