@@ -33,6 +33,8 @@ SEED = int(os.environ.get("OVENBIRD_SEED", "1"))
 SITES = int(os.environ.get("OVENBIRD_SITES", "0"))
 VARIED_SITES, CANDIDATES = 12, 100
 PACKETS_PER_SITUATION, TRACES_PER_SITE = 3, 30
+TWINNED = {"192.168.1.11": "p1", "192.168.1.12": "p2"}
+"""The addresses that have a second owner in the network `TWIN`."""
 COPIES = 3
 """Connections per packet and round, because load balancers and ECMP choose for each connection."""
 SETTLE_S = 5
@@ -111,7 +113,8 @@ def check_traffic(bench: Bench, site: Site, dice: random.Random) -> list[str]:
         traceable = [
             first for first, *_ in groups if first.source != SPOOFED and not (first.query or first.source_port)
         ]
-        found += check_traces(bench, model, dice.sample(traceable, min(len(traceable), TRACES_PER_SITE)))
+        sampled = dice.sample(traceable, min(len(traceable), TRACES_PER_SITE))
+        found += check_traces(bench, model, [packet for packet in sampled if can_be_named(bench, model, packet)])
         return found or Events(bench, wire, model, packets, dice, partial(check_packets, bench, wire, model)).run()
 
 
@@ -177,13 +180,18 @@ def packet_agrees(seen: Seen, model: Reference) -> bool:
     )
 
 
+def can_be_named(bench: Bench, model: Reference, packet: Packet) -> bool:
+    """From outside, `trace` refuses an address with two owners, and a port's name stands for its floating IP."""
+    is_ambiguous = packet.sender == OUTSIDE and ("Network", TWIN) in bench.declared
+    return not (is_ambiguous and any(each["port"] == TWINNED.get(packet.target) for each in model.floating_ips))
+
+
 def trace(bench: Bench, packet: Packet) -> dict[str, Any]:
     ends = {"from": packet.source, "to": packet.target}
-    if ("Network", TWIN) in bench.declared:  # these addresses have two owners
-        owners = {"192.168.1.11": "p1", "192.168.1.12": "p2"}
-        ends["from"] = packet.sender if packet.source in owners else packet.source
+    if ("Network", TWIN) in bench.declared:
+        ends["from"] = packet.sender if packet.source in TWINNED else packet.source
         if not packet.sender.startswith("t"):
-            ends["to"] = owners.get(packet.target, packet.target)
+            ends["to"] = TWINNED.get(packet.target, packet.target)
     query = {**ends, "protocol": packet.protocol, "port": packet.port}
     try:
         found = bench.api.get(f"/v1/trace?{urlencode(query)}", timeout_s=60)
