@@ -200,7 +200,7 @@ class Agent:
             paused_for=self.decision.pause,
             is_paused=is_paused,
             requests=site.handover.requests(name) if site.handover else Requests(),
-            southbound=sb.SouthboundState(path=self.path, members=site.reaches_centrals(name), relay_filled=True),
+            southbound=sb.SouthboundState(path=self.path, members=site.reaches_sb(name), relay_filled=True),
             known=self.state.seen.known,
             served=frozenset(site.addresses[router] for router in served),
             is_controller_bad=has_failed,
@@ -268,7 +268,7 @@ class Agent:
         uplinks = Uplinks(dead=dead, blocked=blocked, request=next(site.numbers) if is_new else before.request)
         if not (uplinks.failed and chassis.serving) and self.decision.tunnels is not Tunnels.RECEIVE_ONLY:
             return uplinks
-        orders = site.sb.orders
+        orders = site.last_seen[self.name].orders
         first_for = frozenset(router for router, order in orders.items() if order[0] == self.name)
         return replace(
             uplinks,
@@ -278,5 +278,5 @@ class Agent:
             is_needed=site.has_workloads(self.name),
             offers={peer: message.offer for peer, message in self.messages.items()},
             heard=frozenset(peer for peer, session in chassis.sessions.items() if session.state != "down"),
-            first_for=first_for if site.reaches_centrals(self.name) else None,
+            first_for=first_for if site.reaches_sb(self.name) else None,
         )

@@ -89,6 +89,8 @@ class Faults:
     """Whether the controller runs, but hears no host."""
     no_management: tuple = ()
     """The hosts that cannot reach the central hosts."""
+    no_sb: tuple = ()
+    """The hosts that cannot reach SB, but still send their heartbeats."""
     not_joined: tuple = ()
     """The hosts that have not joined again after the central hosts were restored."""
     majority_age_s: float = 0
@@ -387,13 +389,16 @@ class Site:
         is_cut = self.faults.no_centrals or self.faults.no_reports or host in self.faults.no_management
         return not (is_cut or host in self.faults.off or host in self.faults.not_joined)
 
+    def reaches_sb(self, host):
+        return self.reaches_centrals(host) and host not in self.faults.no_sb
+
     def reporting(self):
         return {host for host, (_, at_s) in self.reports.items() if self.now_s - at_s <= HEARTBEAT_STALE_S}
 
     def has_sb(self, host):
         """Whether a host's ovn-controller runs, and is connected to SB or to a copy."""
         uses_copy = host in self.agents and self.agents[host].path is Path.COPY
-        return host not in self.faults.no_ovn_controller and (uses_copy or self.reaches_centrals(host))
+        return host not in self.faults.no_ovn_controller and (uses_copy or self.reaches_sb(host))
 
     def is_paused(self, host):
         if host in COMPUTES:
@@ -437,9 +442,9 @@ class Site:
         senders = self.senders(router)
         return sum(self.quality(gateway, host) for host in senders) / len(senders) if senders else 1
 
-    def delivered(self, router):
-        """Return the share of a router's traffic that arrives."""
-        senders, forwarding = self.senders(router), self.forwarding(router)
+    def delivered(self, router, senders=None):
+        """Return the share of a router's traffic that arrives, from all its hosts or from these."""
+        senders, forwarding = self.senders(router) if senders is None else senders, self.forwarding(router)
         total = 0
         for host in senders:
             gateway = self.chassis[host].gateway_for(router)
@@ -503,7 +508,7 @@ class Site:
         self._icmp_tokens = min(5, self._icmp_tokens + self.faults.icmp_per_s * step_s)
         while self._queue and self._queue[0][0] <= self.now_s:
             heapq.heappop(self._queue)[2]()
-        self.last_seen |= {name: self.sb for name in self.gateways if self.reaches_centrals(name)}
+        self.last_seen |= {name: self.sb for name in self.gateways if self.reaches_sb(name)}
         self._run_bfd(skipped_s=step_s - STEP_S)
         for name in self.random.sample(list(self.agents), len(self.agents)):
             self.agents[name].step()
@@ -590,7 +595,7 @@ class Site:
             content = [chassis.bfd, self.has_sb(host)]
             if agent is not None:
                 content += [agent.checks, agent.loss, agent.state.seen.startup is None, agent.decision.failed_peer]
-                content += [agent.ip_prober.results, agent.decision.is_isolated]
+                content += [agent.ip_prober.results, agent.decision.is_isolated, agent.path]
             sent, sent_s = self._sent.get(host, (None, 0))
             if content != sent or self.now_s - sent_s >= HEARTBEAT_S:
                 self._sent[host] = content, self.now_s
@@ -612,12 +617,13 @@ class Site:
         unreached = tuple(peer for peer in self.chassis if not self.wire(host, peer) * self.wire(peer, host))
         faults = tuple(TunnelFault(peer=peer) for peer in unreached)
         tunnels = TunnelsReport(answers=True, faults=faults, silent=unreached)
-        facts = HostFacts(bfd=bfd, tunnels=tunnels, daemons=RUNNING, controller=CONNECTED)
+        controller = CONNECTED if self.has_sb(host) else "not connected"
+        facts = HostFacts(bfd=bfd, tunnels=tunnels, daemons=RUNNING, controller=controller, held=False)
         if host in self.faults.no_ovn_controller:
             daemons = {**RUNNING, OVN_CONTROLLER: DaemonReport(pid=0, alive=False)}
             facts = replace(facts, daemons=daemons, controller="unknown")
         if agent := self.agents.get(host):
-            southbound = SouthboundReport(failed_peer=agent.decision.failed_peer)
+            southbound = SouthboundReport(path=agent.path.value, failed_peer=agent.decision.failed_peer)
             facts = replace(
                 facts, fitness=agent.report, held=agent.state.seen.startup is not None, southbound=southbound
             )
@@ -703,5 +709,5 @@ class Site:
         sb = Southbound(orders=groups, is_watched=bool(self.nb.watched), nb_cfg=self.sb.nb_cfg + raises_nb_cfg)
         if sb != self.sb:
             self.sb = sb
-            self.last_seen |= {name: sb for name in self.gateways if self.reaches_centrals(name)}
+            self.last_seen |= {name: sb for name in self.gateways if self.reaches_sb(name)}
             self.note_change()
