@@ -233,6 +233,7 @@ OTHERS = (
     Shard(name="lab-site", paths=_files("lab/site", "networks bonds")),
     Shard(name="lab-site-balancers", paths=_files("lab/site", "unreachable_targets")),
     Shard(name="lab-site-changes", paths=_files("lab/site", "change corosync zones")),
+    Shard(name="lab-site-missed-changes", paths=_files("lab/site", "missed_changes")),
     Shard(name="lab-site-reflection", paths=_files("lab/site", "reflection")),
     replace(_kernel("", _files("lab/site", "bonds")), name="lab-site-kernel-bonds"),
     replace(_kernel("", _files("lab/site", "change"), "one_by_one"), name="lab-site-kernel"),

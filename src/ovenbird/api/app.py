@@ -257,7 +257,7 @@ class Api:
         drain, repeat it as a dry run with `force` until no entry of `dependents` is moving.
         """
         refuse_paused(self._service)
-        outcome = await self._gateways.drain(body.node, force=body.force, dry_run=body.dry_run)
+        outcome = await self._gateways.drain(body.node, force=body.force, overrides=body.force, dry_run=body.dry_run)
         verdict = await switch_off_json(self._service, self._reporter, body.node, dry_run=body.dry_run)
         return {**moves_json(outcome), **foreign_routers(self._service.running.now(), body.node), **verdict}
 

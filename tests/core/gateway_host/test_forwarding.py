@@ -23,7 +23,7 @@ from ovenbird.plan.gateway_host.forwarding.decision import (
 )
 from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
-from ovenbird.plan.gateway_host.forwarding.returning import Ranks, port_filter, ranks_of
+from ovenbird.plan.gateway_host.forwarding.returning import Heard, Ranks, grants_of, ranks_of
 from ovenbird.plan.gateway_host.forwarding.yielding import RECONNECT_S, Duty, Offer, Uplinks
 
 G2 = frozenset({"g2"})
@@ -128,7 +128,7 @@ def test_routes_of_a_recovered_gateway_wait_two_seconds_for_its_flows(wait_s, se
     gateway = isolated_with_the_others()
     waiting = gateway.after(1.875, sessions=UP, isolated_peers_s={})
     assert waiting == Decision(awaited=OWN, has_timers=True)
-    assert waiting.is_returning, "its ranks must stay known"
+    assert waiting.needs_ranks, "its ranks must stay known"
     assert gateway.after(wait_s, served=served) == Decision(answering=served)
 
 
@@ -347,13 +347,13 @@ def test_booting_gateway_waits_for_a_session_with_a_third_gateway(ranks, session
 def test_returning_gateway_holds_back_only_the_routers_that_are_not_its_own(filters, has_sb, muted):
     orders = {"own": ("g1", "g2"), "other": ("g2", "g1")}
     texts = {
-        "same": port_filter("g2", "g1", orders),
-        "lowered": port_filter("g2", "g1", dict.fromkeys(orders, ("g2", "g1"))),
+        "same": grants_of("g2", "g1", orders).mask,
+        "lowered": grants_of("g2", "g1", dict.fromkeys(orders, ("g2", "g1"))).mask,
         "older version": "",
     }
     ports = {**dict.fromkeys(OWN, "own"), OTHER_ROUTER: "other"}
     gateway = Gateway(sessions=DOWN, served=frozenset(), follows_sb=has_sb)
-    gateway.after(5, ranks=ranks_of("g1", orders, ports, {peer: texts[kind] for peer, kind in filters.items()}))
+    gateway.after(5, ranks=ranks_of("g1", orders, ports, {peer: Heard(texts[kind]) for peer, kind in filters.items()}))
     assert gateway.after(0.125, sessions=ONLY_COMPUTE, served=KNOWN).rules.muted == muted
 
 

@@ -89,7 +89,7 @@ def test_next_hop_is_probed_where_ovn_has_learned_it_until_that_stops_answering(
     probe_next_hop(prober, [], 2, duration_s=1)  # the retries are broadcasts, which both answer afterwards
     probe_next_hop(prober, [OLD, NEW], 3, duration_s=10)
     assert (hop.mac, hop.replaced_mac) == (NEW, "")
-    probe_next_hop(prober, [OLD], 13, duration_s=1)
+    probe_next_hop(prober, [OLD], 13, duration_s=2)
     assert (hop.mac, hop.replaced_mac) == (OLD, NEW)
 
 
@@ -121,6 +121,29 @@ def test_replacement_that_another_gateway_has_found_first_is_not_forgotten():
     prober.set_subjects({"router": Subject(target="router")})
     hop = prober.hops["router"]
     for senders in ([OLD], [NEW]):
-        hop.identify(senders)
+        hop.identify(senders, 0)
     hop.follow(NEW)
     assert (hop.mac, hop.replaced_mac) == (NEW, OLD)
+
+
+def test_next_hop_whose_packets_arrive_keeps_its_mac_address_and_the_other_machine_is_reported_until_it_is_gone():
+    prober = Prober(10)
+    prober.set_subjects({"router": Subject(target="router")})
+    hop = prober.hops["router"]
+    probe_next_hop(prober, [OLD], 0, duration_s=2)
+    for second in range(2, 6):
+        hop.forwarded_s = second + 0.5
+        probe_next_hop(prober, [NEW], second, duration_s=1)
+    assert (hop.mac, hop.replaced_mac, hop.is_shared) == (OLD, "", True)
+    probe_next_hop(prober, [OLD, NEW], 6, duration_s=100)
+    assert (hop.mac, hop.rival_mac, hop.is_shared) == (OLD, NEW, True)
+    probe_next_hop(prober, [OLD], 106, duration_s=61)
+    assert not hop.is_shared
+
+
+def test_next_hop_that_has_been_replaced_is_not_reported_as_two_machines():
+    prober = Prober(10)
+    prober.set_subjects({"router": Subject(target="router")})
+    probe_next_hop(prober, [OLD], 0, duration_s=2)
+    probe_next_hop(prober, [NEW], 2, duration_s=2)
+    assert (prober.hops["router"].mac, prober.hops["router"].is_shared) == (NEW, False)

@@ -140,6 +140,7 @@ class ControlRoom:
     def write(self):
         orders, moves = waiting_moves.begin_batch(self.state.orders, self.held)
         self.moves += moves
+        self.nb_cfg += orders.is_unwritten
         if not waiting_moves.waiting_routers(orders):
             self.nb = orders.placement
         edits = list(waiting_moves.due_edits(orders))
@@ -164,6 +165,8 @@ class ControlRoom:
             reports=reports,
             majority_age_s=0.0,
             registered=frozenset(hosts),
+            nb_cfg=self.nb_cfg,
+            overrides={},
             confirms={name: name not in self.off | self.without_sb for name in hosts},
             confirmed={name: 0 if name in self.off | self.without_sb else self.nb_cfg for name in hosts},
             not_rejoined=frozenset(),

@@ -1,6 +1,7 @@
 """A gateway's agent in the simulation. Its watchers are models; its probers and its decision are the real ones."""
 
 import math
+from collections import defaultdict
 from dataclasses import replace
 
 from tests.core.gateways.control_room import NEXT_HOP
@@ -55,6 +56,7 @@ class Agent:
         self.ping_s = 0
         self.heard = {}
         """Gateway -> its last message, and when that arrived."""
+        self.grants = defaultdict(returning.Heard)
         self.told = None
         self.checks = {}
         self.loss = LossReport()
@@ -170,18 +172,19 @@ class Agent:
             request=seen.uplinks.request,
             can_serve=("ext",) if can_serve else (),
             unreached=tuple(peer for peer, is_up in (seen.sessions or {}).items() if not is_up),
+            outdated_at=site.last_seen[self.name].nb_cfg if self.decision.is_outdated else None,
         )
         is_due, self.told = message != self.told, message
         for peer, agent in site.agents.items():
             if peer != self.name and (is_due or peer in message.unreached) and site.draw(site.tunnel(self.name, peer)):
-                sent = replace(
-                    message,
-                    heard_request=self.heard[peer][0].request if peer in self.heard else 0,
-                    grants=returning.port_filter(self.name, peer, site.last_seen[self.name].orders),
-                )
+                heard = self.heard[peer][0] if peer in self.heard else messages.Message()
+                grants = returning.grants_of(self.name, peer, site.last_seen[self.name].orders)
+                sent = message.addressed(heard, grants, site.now_s)
+                agent.grants[self.name] = agent.grants[self.name].after(sent.grants, sent.grants_page)
                 if self.name not in agent.heard or agent.heard[self.name][0] != sent:
                     agent.probe_s = 0
-                if self.name in agent.heard and agent.heard[self.name][0].request != sent.request:
+                before = agent.heard[self.name][0] if self.name in agent.heard else sent
+                if (before.request, before.outdated_at) != (sent.request, sent.outdated_at):
                     agent.told = None  # it confirms a new request at once
                 agent.heard[self.name] = sent, site.now_s
 
@@ -230,13 +233,14 @@ class Agent:
         startup = self.state.seen.startup
         if startup is None or self.decision.tunnels is Tunnels.OPEN:
             return None
-        return replace(startup, has_flows=self.site.now_s - self.started_s > FLOWS_S and self.site.has_sb(self.name))
+        has_computed = self.site.has_sb(self.name) and bool(self.site.chassis[self.name].sb.orders)
+        return replace(startup, has_flows=self.site.now_s - self.started_s > FLOWS_S and has_computed)
 
     def _ranks(self):
-        if not self.decision.is_returning:
+        if not self.decision.needs_ranks:
             return returning.Ranks()
         ports = {address: router for router, address in self.site.addresses.items()}
-        grants = {peer: message.grants for peer, message in self.messages.items()}
+        grants = {peer: self.grants[peer] for peer in self.messages}
         return returning.ranks_of(self.name, self.site.last_seen[self.name].orders, ports, grants)
 
     def _beacons(self):

@@ -216,7 +216,7 @@ class Handover:
         asked = self.losing | self.senders
         yield from self._wait(planned_move.PAUSE_TIMEOUT_S, lambda: all(map(site.is_paused, asked)))
         self.sessions = {host: site.chassis[host].bfd for host in self.senders}
-        site.write_nb(raises_nb_cfg=True)
+        site.write_nb(raises_nb_cfg=False)
         self.is_written = True
         yield from self._wait(
             planned_move.CLAIM_TIMEOUT_S, lambda: all(site.claims[move.router] == move.after for move in self.moves)
@@ -277,6 +277,7 @@ class Site:
         """Host -> its last report, and when that arrived."""
         self.drained = frozenset()
         self.requests = {}
+        self.overrides = {}
 
         # The active controller.
         self.state = None
@@ -310,6 +311,10 @@ class Site:
 
     def move(self, router, gateway):
         self.requests = {**self.requests, router: Request(gateway=gateway, cause=Cause.MOVE, number=next(self.numbers))}
+        self._has_news = True
+
+    def force(self, *routers):
+        self.overrides = self.overrides | dict.fromkeys(routers, self.sb.nb_cfg)
         self._has_news = True
 
     def change_controller(self):
@@ -687,6 +692,8 @@ class Site:
             reports=reports,
             majority_age_s=self.faults.majority_age_s,
             registered=registered,
+            nb_cfg=self.sb.nb_cfg,
+            overrides=self.overrides,
             confirms={host: self.confirms(host) for host in registered},
             confirmed={host: self.chassis[host].sb.nb_cfg for host in registered},
             not_rejoined=frozenset(self.faults.not_joined),
@@ -697,6 +704,8 @@ class Site:
 
     def write_nb(self, *, raises_nb_cfg):
         orders = self.state.orders
+        raises_nb_cfg |= orders.is_unwritten
+        self.state = replace(self.state, orders=waiting_moves.after_write(orders, (), self.now_s))
         kept = {name: self.nb.routers[name] for name in waiting_moves.waiting_routers(orders)}
         self.nb = replace(orders.placement, routers={**orders.placement.routers, **kept})
         if edits := list(waiting_moves.due_edits(orders)):

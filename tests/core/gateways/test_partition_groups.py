@@ -59,12 +59,12 @@ def test_gateway_router_leaves_a_dead_or_cut_off_gateway_like_any_other():
     assert members(placed(CUT, active, senders={"a": {"g2"}}, mode="gateway-router")) == {"a": ["g2"], "b": ["g2"]}
 
 
-def test_gateway_is_a_sender_only_if_it_has_a_workload_behind_that_router():
+def test_host_is_a_sender_only_if_it_may_have_a_workload_behind_that_router():
     inventory = Inventory(SAMPLE)
     ports = read_ports(inventory, {}, manages_foreign=False)
-    referenced = {"r1": frozenset({"g1", "g2", "n1"})}
-    bound = {"vm1": "g2", "public_other_gw": "g1"}
-    assert actual_senders(referenced, ports, inventory, bound, ("g1", "g2")) == {"r1": {"g2", "n1"}}
+    referenced = {"r1": frozenset({"g1", "g2", "n1", "n2"})}
+    bound = {"vm1": "g2", "public_other_gw": "g1", "port of another system": "n2"}
+    assert actual_senders(referenced, ports, inventory, bound, ("g1", "g2")) == {"r1": {"g2", "n2"}}
     assert actual_senders(referenced, ports, inventory, None, ("g1", "g2")) == referenced
 
 

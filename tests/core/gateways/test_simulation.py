@@ -194,6 +194,7 @@ def test_simulation_sets_every_field_of_both_snapshots():
     pair.fields_set = site.fields_set = fields_set
     pair.run(2, Faults(majority_age_s=1, not_joined=("g2",)))
     site.move("r", "g2")
+    site.force("r")
     site.run(3)
     site.run(5, Faults(no_ovn_controller=("g2",)))
     site.drain("g1")

@@ -30,7 +30,7 @@ from ovenbird.plan.pacemaker.promotion import PromotionBlocker
 from ovenbird.plan.pacemaker.report import FailedFencing
 from ovenbird.plan.status.assessment import evaluate_health
 from ovenbird.plan.status.observation import Contact, Northd, Reach, Report, Snapshot
-from ovenbird.plan.status.reason import HealthStatus
+from ovenbird.plan.status.reason import HealthStatus, degraded
 from ovenbird.plan.status.rules.networks import without_management
 from ovenbird.plan.status.views.advice import MAX_SIMILAR, Diagnosis, advise
 from ovenbird.plan.status.views.conditions import Conditions
@@ -44,6 +44,14 @@ def diagnoses(snapshot: Snapshot) -> tuple[Diagnosis, ...]:
 
 def test_healthy_cluster_has_no_diagnosis():
     assert diagnoses(healthy()) == ()
+
+
+def test_two_active_gateways_come_before_the_failure_that_has_caused_them():
+    snapshot = with_bfd(**DEAD_G1)
+    twice = degraded("address.duplicate_gateway", "r1", "a second gateway is active").explained_by("g2", "g1")
+    health = evaluate_health(snapshot)
+    found = advise(snapshot, replace(health, reasons=(*health.reasons, twice)), ADDRESSES)
+    assert [one.title for one in found] == [twice.message, "g1 is down or unreachable"]
 
 
 def test_failed_gateway_is_one_diagnosis_with_impact_and_commands():

@@ -86,7 +86,12 @@ from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.status.rules.address_conflicts import address_owners
 from ovenbird.plan.status.rules.databases import log_warnings, lost_change_warnings, setting_warnings
 from ovenbird.plan.status.rules.floating_ips import cut_off_floating_ips
-from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES, bfd_warnings, flapping_warnings
+from ovenbird.plan.status.rules.gateways import (
+    FAILURE_CAUSES,
+    bfd_warnings,
+    flapping_warnings,
+    shared_next_hop_warnings,
+)
 from ovenbird.plan.status.rules.hosts import sender_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
 from ovenbird.process.agent_state import stalled_disks, withheld
@@ -256,6 +261,7 @@ class StatusReporter:
                 *bfd_warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *sender_warnings(service.gateways.stalled_senders()),
+                *shared_next_hop_warnings(reports),
                 *replication_warnings(service.cluster, reports),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),
             ),

@@ -53,7 +53,10 @@ def list_(servers: Servers, output: str) -> None:
 @gateway.command(epilog="Example: ovenbird gateway drain g1 --require-safe")
 @click.argument("node", type=WORD, shell_complete=complete_gateways)
 @click.option(
-    "--force", is_flag=True, help="Drain even if a router has no other healthy gateway; that router stays on NODE."
+    "--force",
+    is_flag=True,
+    help="Drain even if a router has no other healthy gateway; that router stays on NODE. Do not wait for hosts "
+    "without SB, whose workloads then lose their external traffic.",
 )
 @click.option(
     "--require-safe", is_flag=True, help="Exit with 4 unless NODE is safe to switch off afterwards. Implies --wait."
@@ -111,7 +114,10 @@ def undrain(servers: Servers, /, node: str, **options: Any) -> None:
     help="The new preferred gateway.",
 )
 @click.option(
-    "--force", is_flag=True, help="Proceed even if NODE is not known to be healthy; the router moves once it is."
+    "--force",
+    is_flag=True,
+    help="Proceed even if NODE is not known to be healthy; the router moves once it is. Do not wait for hosts "
+    "without SB, whose workloads then lose their external traffic.",
 )
 @_change_options
 @click.pass_obj

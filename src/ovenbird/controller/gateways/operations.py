@@ -6,25 +6,27 @@ operators cannot drain the last two gateways at the same time.
 """
 
 import time
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from ovenbird.controller.gateways.placement import placement_in_nb
 from ovenbird.controller.gateways.view import GatewayView, latest_changes
 from ovenbird.controller.ovn.nb_watch import NbWatch
-from ovenbird.controller.store.marks import require_same_operations
+from ovenbird.controller.store.marks import change_marks, require_same_operations
 from ovenbird.controller.store.records import GatewayChangeRecord, gateway_uuid, preferred_gateway_uuid
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.store import Store
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import Refused, Unavailable
+from ovenbird.model.records.marks import FORCED_MOVES_MARK
 from ovenbird.model.records.operations import read_operations
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.gateways.health.readiness import Readiness
+from ovenbird.plan.gateways.order.overrides import with_overrides
 from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.gateways.order.requests import (
     PendingFailback,
@@ -117,19 +119,40 @@ class GatewayOperations:
         """Return the gateway ports that the loss of either of two gateways interrupts; none while NB is unreadable."""
         return self._service.gateways.bfd_pairs(self._placement()) if self._service.nb.synced else {}
 
-    async def drain(self, node: str, *, force: bool = False, dry_run: bool = False) -> MovePlan:
-        """Move all routers off a gateway. Raises `Refused` (`last_gateway`) if one has nowhere to go, unless forced."""
+    async def drain(
+        self, node: str, *, force: bool = False, overrides: bool = False, dry_run: bool = False
+    ) -> MovePlan:
+        """Move all routers off a gateway. Raises `Refused` (`last_gateway`) if one has nowhere to go, unless forced.
+
+        With `overrides`, they do not wait for hosts that cannot follow.
+        """
 
         def propose() -> Proposal[MovePlan]:
             view, state = self._view(), self._store.state
-            moves = drain_moves(node, view.names, view.routers, view.gateways, force=force)
-            if dry_run or node in state.drained:
+            gateways = replace(view.gateways, stalled={}) if overrides else view.gateways
+            moves = drain_moves(node, view.names, view.routers, gateways, force=force)
+            forced = self._overriding(moves if overrides else ())
+            if dry_run or (node in state.drained and not forced):
                 return Proposal(MovePlan(moves), None)
             txn = _begin_transaction(f"drained {node}", state)
-            txn.insert("Gateway", {"name": node, "drained": True}, uuid=gateway_uuid(node))
-            return Proposal(MovePlan(moves), txn, lambda: node in self._store.state.drained, rows=1)
+            change_marks(txn, state, forced)
+            if node not in state.drained:
+                txn.insert("Gateway", {"name": node, "drained": True}, uuid=gateway_uuid(node))
+
+            def is_applied() -> bool:
+                return node in self._store.state.drained and forced.items() <= self._store.state.marks.items()
+
+            return Proposal(MovePlan(moves), txn, is_applied, rows=1)
 
         return await self._write_once_started(propose)
+
+    def _overriding(self, moves: Collection[Move]) -> dict[str, str]:
+        """Return the mark with which these moves wait for no host, unless that is stored already."""
+        snapshot, marks = self._service.gateways.snapshot() if moves else None, self._store.state.marks
+        if snapshot is None or snapshot.nb_cfg is None:
+            return {}
+        text = with_overrides(marks, (move.router for move in moves), snapshot.nb_cfg, snapshot.confirmed.values())
+        return {} if marks.get(FORCED_MOVES_MARK) == text else {FORCED_MOVES_MARK: text}
 
     async def undrain(self, node: str, *, dry_run: bool = False, by_operator: bool = False) -> MovePlan:
         """Return a drained gateway to service. Routers that will fail back automatically are listed in `later`.
@@ -154,14 +177,17 @@ class GatewayOperations:
         return await self._write(propose)
 
     async def move(self, router: str, to: str, *, force: bool = False, dry_run: bool = False) -> MovePlan:
-        """Make a gateway the router's preferred gateway, and move the router there."""
+        """Make a gateway the router's preferred gateway, and move the router there. A forced move waits for no host."""
 
         def propose() -> Proposal[MovePlan]:
             view, name = self._view(), self._service.gateways.foreign.resolve(router)
             moves = single_move(name, to, view.names, view.routers, view.gateways, force=force)
             # A router that is there only after a failover would fail back.
             ports = [move.router for move in moves] or preferring_another(name, to, view.routers)
-            return self._set_preferred(moves, dict.fromkeys(ports, to), Cause.MOVE, dry_run=dry_run)
+            proposal = self._set_preferred(moves, dict.fromkeys(ports, to), Cause.MOVE, dry_run=dry_run)
+            if force and proposal.txn is not None:
+                change_marks(proposal.txn, self._store.state, self._overriding(moves))
+            return proposal
 
         return await self._write_once_started(propose)
 

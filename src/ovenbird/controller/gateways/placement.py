@@ -30,6 +30,7 @@ from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.gateways.routes.ecmp import installed
 from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.northbound.dirty import dirty_by_placement
+from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS, earlier_in_nb
 from ovenbird.plan.northbound.view import NbIndex
 from ovenbird.plan.objects.gateway_ports import gateway_port_names, router_of
 from ovenbird.plan.objects.inventory import InventoryView
@@ -112,7 +113,8 @@ class GatewayPlacement:
         if changed:
             self._events.emit(names.PLACEMENT_CHANGED, routers=len(changed), first=str(min(changed)))
         rerouted = {Key("Router", router_of(event.port)) for event in decided.events if isinstance(event, RouteChanged)}
-        return changed | rerouted | self._update_troubles()
+        recorded = {EARLIER_ORDERS} if before.earlier != after.earlier else set()
+        return changed | rerouted | recorded | self._update_troubles()
 
     def cause(self, port: str, gateway: str) -> Cause | None:
         """Return why a port was recently moved to a gateway, or None. Each cause is returned only once."""
@@ -229,6 +231,7 @@ def placement_in_nb(inventory: InventoryView, index: NbIndex, chassis_names: Cha
         vacant=frozenset(vacant),
         partitioned=partitions_in_nb(inventory, index),
         unreachable_hops=withdrawn,
+        earlier=earlier_in_nb(index),
     )
 
 

@@ -26,7 +26,9 @@ from ovenbird.plan.gateways.decision import State
 from ovenbird.plan.gateways.health import partition, readiness
 from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers, has_only_new_sessions
 from ovenbird.plan.gateways.health.readiness import Readiness, ReadinessState
-from ovenbird.plan.gateways.order.members import conditions_of, declared_state, foreign_state
+from ovenbird.plan.gateways.order.members import conditions_of, declared_state, foreign_state, with_missed
+from ovenbird.plan.gateways.order.overrides import read_overrides
+from ovenbird.plan.gateways.order.priorities import with_unreported_claim
 from ovenbird.plan.gateways.ports import Ports, actual_senders, read_ports
 from ovenbird.plan.gateways.routes.ecmp import workload_hops
 from ovenbird.plan.gateways.snapshot import (
@@ -118,8 +120,10 @@ class GatewayView:
             reports=self._reports(),
             majority_age_s=self._majority_age_s(),
             registered=frozenset(chassis.keys() & progress.keys()) if self._sb.synced else None,
+            nb_cfg=nb_cfg,
             confirms=confirms,
             confirmed={name: row["nb_cfg"] for name, row in progress.items()},
+            overrides=read_overrides(state.marks),
             not_rejoined=frozenset(restored - progress.keys()),
             active=self.active_gateways(),
             senders=self._senders_by_port,
@@ -291,7 +295,9 @@ class GatewayView:
         declared = (port for name, port in self.ports.declared.items() if name in placement.routers)
         routers = [declared_state(port, placement, conditions) for port in declared]
         routers += [foreign_state(port, port.gateways.order, conditions) for port in self.foreign.managed().values()]
-        return routers
+        earlier = placement.earlier
+        routers = [with_missed(one, earlier.get(one.name, ()), conditions) for one in routers]
+        return [with_unreported_claim(one, gateways) for one in routers]
 
 
 def report_of(node: NodeRecord, now_s: float, heartbeat_age_s: float | None) -> Report:

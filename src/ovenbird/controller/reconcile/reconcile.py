@@ -39,6 +39,7 @@ from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
+from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS
 from ovenbird.plan.objects.rows import Plan
 from ovenbird.process.waiting import wait_event
 
@@ -330,6 +331,8 @@ class Reconciler:
             add_steps(txn, plan.steps)
             add_edits(txn, edits)
             write_options(txn, options)
+            if self._scheduler.orders.is_unwritten:
+                txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=())
 
         started_s = time.monotonic()
         comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
@@ -380,4 +383,5 @@ class Reconciler:
 
     def _everything(self) -> set[Key]:
         """Return all objects that are declared or have rows in NB."""
-        return {BFD_WATCH, *(declared.key for declared in self._store.inventory), *self._nb.index.owners()}
+        declared = (each.key for each in self._store.inventory)
+        return {BFD_WATCH, EARLIER_ORDERS, *declared, *self._nb.index.owners()}

@@ -25,6 +25,7 @@ PAUSE_MARK = ":pause"
 SHARED_HOSTS_MARK = ":shared-hosts"
 
 CLIENT_MARK = ":client:"
+FORCED_MOVES_MARK = ":forced-moves"
 JOIN_MARK = ":join:"
 LEFT_MARK = ":left:"
 LOGGED_STATE_MARK = ":told"
@@ -83,6 +84,7 @@ KINDS = (
     MarkKind(SHARED_HOSTS_MARK, Readers.ALL, "The hosts whose declarations every compute host monitors"),
     MarkKind(UUID_MARK, Readers.ALL, "The cluster's UUID"),
     MarkKind(CLIENT_MARK, Readers.CENTRALS, "A client of NB and SB", "NAME"),
+    MarkKind(FORCED_MOVES_MARK, Readers.CONTROLLERS, "The routers whose moves do not wait for hosts without SB"),
     MarkKind(JOIN_MARK, Readers.CONTROLLERS, "The UUID of a host's installation", "NAME"),
     MarkKind(LEFT_MARK, Readers.CONTROLLERS, "A removed or replaced installation, signed by the CA", "NAME:ID"),
     MarkKind(LOSS_MARK, Readers.CONTROLLERS, "A loss of changes that has not been acknowledged", "ID"),

@@ -176,6 +176,8 @@ class GatewayHealthReport:
     physnets: Mapping[str, Mapping[str, CheckResult]] = field(default_factory=dict)
     next_hops: Mapping[str, str] = field(default_factory=dict)
     """ExternalNetwork -> MAC address of its upstream router."""
+    shared_next_hops: Mapping[str, str] = field(default_factory=dict)
+    """Measurement -> the MAC addresses of two machines that answer for that next hop, the one in use first."""
     loss: LossReport = field(default_factory=LossReport)
     ip_paths: Mapping[str, IpPath] = field(default_factory=dict)
 

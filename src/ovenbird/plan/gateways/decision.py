@@ -115,9 +115,13 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     gateways = replace(gateways, dead=gateways.dead - bfd.doubted, doubted=bfd.doubted)
     assessment = assess(before.assessment, snapshot, gateways, before.orders.placement.preferred, now_s)
 
+    confirmations = followers.observe(before.confirmations, snapshot, now_s)
+    stranded = followers.stranded(confirmations, gateways.without_sb, now_s)
+    following = Followers(snapshot, confirmations, gateways.dead, stranded)
+
     lost = {pair.lost for pair in before.pairs.partitions.values()}
     returned = out_of_groups(lost, current_facts(snapshot.reports)) if any(lost) else frozenset()
-    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead), returned)
+    chassis = chassis_states(snapshot, _needed_gateways(before.orders, snapshot, gateways.dead), returned, stranded)
     pairs = partition.evaluate(
         chassis,
         before.pairs,
@@ -130,8 +134,6 @@ def decide(before: State, snapshot: Snapshot, now_s: float) -> tuple[State, Deci
     )
 
     conditions = conditions_of(snapshot, gateways, assessment, pairs.partitions)
-    confirmations = followers.observe(before.confirmations, snapshot, now_s)
-    following = Followers(snapshot, confirmations, gateways.dead)
     ordered, promotions = orders.advance(before.orders, conditions, following, now_s)
     is_in_doubt = partition.needs_confirmation(chassis) or any(map(following.can_confirm, ordered.awaited))
     needs_confirmation = is_in_doubt and now_s - before.confirmation_s >= CONFIRM_EVERY_S

@@ -1,5 +1,6 @@
 """Lists the gateway ports that the controller places, declared and foreign, with what each of them needs. Pure."""
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -89,23 +90,31 @@ def actual_senders(
     bound: Mapping[str, str] | None,
     gateways: Collection[str],
 ) -> dict[str, frozenset[str]]:
-    """Remove from each declared port's `ref_chassis` the gateways that have no workload behind its router.
+    """Remove from each declared port's `ref_chassis` the hosts that have no workload behind its router.
 
     ovn-northd lists every chassis with a port behind any router of the same external network, even if that port is a
-    gateway router's. When two gateways are cut off from each other, a router must go to the one with its own workloads.
+    gateway router's. A compute host with another system's port stays, because that may be in a declared network.
     """
     senders = dict(referenced)
     if bound is None:
         return senders
-    hosts_by_router: dict[str, set[str]] = {}
+    routers = inventory.memoized(_routers_of_workloads, None)
+    hosts_by_router = defaultdict[str | None, set[str]](set)
     for name, host in bound.items():
-        workload = inventory.spec(Port, name) if host in gateways else None
-        network = inventory.spec(Network, workload.network) if workload else None
-        if network is not None and network.router:
-            hosts_by_router.setdefault(network.router, set()).add(host)
+        hosts_by_router[routers.get(name)].add(host)
+    undeclared = hosts_by_router[None].difference(gateways)
     for port in senders.keys() & ports.declared.keys():
-        senders[port] -= set(gateways).difference(hosts_by_router.get(router_of(port), ()))
+        senders[port] &= hosts_by_router[router_of(port)] | undeclared
     return senders
+
+
+def _routers_of_workloads(inventory: InventoryView, _: None) -> dict[str, str]:
+    """Return the router of each declared port, or "" if its network has none."""
+    routers = {}
+    for name, declared in inventory.of_kind("Port").items():
+        network = inventory.spec(Network, declared.spec.network) if isinstance(declared.spec, Port) else None
+        routers[name] = (network and network.router) or ""
+    return routers
 
 
 def router_needs(inventory: InventoryView) -> Iterator[RouterNeed]:

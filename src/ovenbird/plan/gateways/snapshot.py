@@ -65,10 +65,14 @@ class Snapshot:
     """How long ago the databases certainly had the majority."""
     registered: frozenset[str] | None
     """The hosts that have registered in SB; None while SB cannot be read."""
+    nb_cfg: int | None
+    """The value in SB; None while that cannot be read."""
     confirms: Mapping[str, bool]
     """Host -> whether it has confirmed the current nb_cfg. A host is omitted if that is unknown."""
     confirmed: Mapping[str, int]
     """Host -> the last nb_cfg that it has confirmed."""
+    overrides: Mapping[str, int]
+    """Gateway port -> the nb_cfg at which an operator has forced a move. Hosts that are still at it hold nothing up."""
     not_rejoined: frozenset[str]
     """The hosts that have not joined again since SB was restored."""
     active: Mapping[str, str | None]
@@ -141,29 +145,50 @@ def answering_hosts(snapshot: Snapshot) -> frozenset[str]:
     return frozenset(name for name in silent if name in seen or answers_probes(name, tunnels))
 
 
-def stalled_senders(snapshot: Snapshot) -> dict[str, frozenset[str]]:
-    """Return, by gateway port, the hosts that are known to be unable to follow a move."""
-    # A host whose agent has merely stopped still confirms nb_cfg.
-    cut_off = {name for name in answering_hosts(snapshot) if not snapshot.confirms.get(name)}
-    stalled_hosts = set(cut_off)
+def cut_off_hosts(snapshot: Snapshot) -> frozenset[str]:
+    """Return the chassis that forward, and whose ovn-controller is not known to have the SB members."""
+    hosts = set(answering_hosts(snapshot))
     for name, report in snapshot.reports.items():
-        has_no_controller = report.facts.controller not in (None, CONNECTED)
+        uses_copy = report.facts.southbound is not None and report.facts.southbound.path == "copy"
         # A switch that is held has no flows yet, so it sends nothing.
-        if has_no_controller and report.has_heartbeat and report.facts.held is False:
-            stalled_hosts.add(name)
-    if not stalled_hosts:
-        return {}
+        if report.has_heartbeat and report.facts.held is False and (uses_copy or has_no_controller(report)):
+            hosts.add(name)
+    return frozenset(hosts)
 
+
+def has_no_controller(report: Report | None) -> bool:
+    """Return whether an agent knows that ovn-controller has failed, or has no connection."""
+    return report is not None and report.has_heartbeat and report.facts.controller not in (None, CONNECTED)
+
+
+def stalled_hosts(snapshot: Snapshot) -> frozenset[str]:
+    """Return the hosts that are known to be unable to follow a move. One whose agent has merely stopped is not."""
+    return frozenset(
+        name
+        for name in cut_off_hosts(snapshot)
+        if not snapshot.confirms.get(name) or has_no_controller(snapshot.reports.get(name))
+    )
+
+
+def must_follow(snapshot: Snapshot, port: str, senders: Collection[str]) -> frozenset[str]:
+    """Return the hosts that a move of a port waits for."""
+    hosts, active = set(senders), snapshot.active.get(port)
+    # An active gateway that does not learn of the move cannot hand its connections over.
+    if active is not None and not has_no_controller(snapshot.reports.get(active)):
+        hosts.add(active)
+    forced_at = snapshot.overrides.get(port)
+    if forced_at is None or forced_at > (snapshot.nb_cfg or 0):  # a restored NB may have a lower value
+        return frozenset(hosts)
+    return frozenset(host for host in hosts if snapshot.confirmed.get(host, 0) > forced_at)
+
+
+def stalled_senders(snapshot: Snapshot) -> dict[str, frozenset[str]]:
+    """Return, by gateway port, the stalled hosts that a move waits for."""
+    if not (stalled := stalled_hosts(snapshot)):
+        return {}
     senders = snapshot.senders()
-    stalled = {}
-    for port, active in snapshot.active.items():
-        hosts = senders.get(port, frozenset()) & stalled_hosts
-        # An active gateway that does not learn of the move would keep answering beside the new one.
-        if active is not None and active in cut_off:
-            hosts |= {active}
-        if hosts:
-            stalled[port] = hosts
-    return stalled
+    by_port = {port: must_follow(snapshot, port, senders.get(port, ())) & stalled for port in snapshot.active}
+    return {port: hosts for port, hosts in by_port.items() if hosts}
 
 
 def senders_by_list(snapshot: Snapshot) -> dict[str, frozenset[str]]:

@@ -85,13 +85,22 @@ class Gateways:
     """Hosts that have survived the loss of all central hosts and have not joined again. They cannot follow a move."""
     stalled: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway port -> its senders whose ovn-controller cannot follow a move now."""
+    without_sb: frozenset[str] = frozenset()
+    """The hosts that forward, and cannot follow any move now."""
     with_failed_checks: frozenset[str] = frozenset()
     """Gateways that fail a check of their forwarding. One that has only lost its ovn-controller still forwards."""
 
     @property
     def obstacles(self) -> object:
         """A value that changes when a move that had to wait may have become possible or necessary."""
-        return set(self.healthy_since_s), self.dead, self.doubted, self.stalled, self.with_failed_checks
+        return (
+            set(self.healthy_since_s),
+            self.dead,
+            self.doubted,
+            self.stalled,
+            self.without_sb,
+            self.with_failed_checks,
+        )
 
     @property
     def ranked_last(self) -> frozenset[str]:
@@ -144,6 +153,8 @@ class RouterState:
     """Gateway ports with the same value should be on different gateways."""
     merged: tuple[str, ...] = ()
     """The gateway ports that this state stands for, after `merge_group`."""
+    missed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Its gateways and stalled hosts that have not confirmed the last change of its order -> the order they have."""
 
 
 TOP_PRIORITY = 100

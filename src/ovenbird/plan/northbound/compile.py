@@ -34,6 +34,7 @@ from ovenbird.model.objects.kinds import (
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, watch_rows
 from ovenbird.plan.northbound.dhcp import filtered_clients, uses_dhcpv6
 from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
+from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS, earlier_rows
 from ovenbird.plan.northbound.load_balancers import load_balancer_rows
 from ovenbird.plan.northbound.migration import arrival_policies
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row
@@ -60,6 +61,8 @@ __all__ = ["CompileContext", "compile_object"]
 def compile_object(key: Key, inventory: InventoryView, context: CompileContext) -> tuple[NbRow, ...]:
     """Return the rows of an object, parents first. An undeclared object has no rows."""
     declared = inventory.get(key)
+    if key == EARLIER_ORDERS:
+        return earlier_rows(context.placement.earlier)
     if declared is None:
         return foreign_watch_rows(context) if key == BFD_WATCH else ()
     rows: tuple[NbRow, ...] = ()

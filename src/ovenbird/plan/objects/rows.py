@@ -182,6 +182,10 @@ class Gateway:
     """Its share of the active routers, relative to the other gateways."""
 
 
+type EarlierOrders = tuple[tuple[int, tuple[str, ...]], ...]
+"""Oldest first: the last nb_cfg at which each order was in effect, and its gateways."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Placement:
     """The gateways of each router with their OVN priorities, highest priority first."""
@@ -202,6 +206,8 @@ class Placement:
     """Pairs of gateways that must not share a group, in the format of `ovenbird.plan.gateways.health.partition`."""
     unreachable_hops: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """router -> next hops of its static routes that do not answer the gateway (`plan.gateways.routes.ecmp`)."""
+    earlier: Mapping[str, EarlierOrders] = field(default_factory=dict)
+    """Gateway port, declared or foreign -> the orders that some hosts may still have."""
 
     def preferred_gateway(self, router: str) -> str:
         """Return a router's preferred gateway, or "" if it has none."""

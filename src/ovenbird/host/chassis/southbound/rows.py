@@ -26,6 +26,7 @@ TABLES = {
     "HA_Chassis_Group": ("name", "ha_chassis"),
     "HA_Chassis": ("chassis", "priority"),
     "Chassis": ("name",),
+    "SB_Global": ("nb_cfg",),
 }
 CLAIMED, PINNED = "chassisredirect", "l3gateway"
 KINDS = ("patch", PINNED, "localnet", CLAIMED, "l2gateway", "external")
@@ -123,17 +124,35 @@ class SouthboundRows:
         """Whether SB is reachable."""
         return self._replica is not None and self._replica is self._members and self._replica.synced
 
+    @property
+    def nb_cfg(self) -> int:
+        """The value when SB was last read. Each change of priorities increments it."""
+        rows = self._replica.table("SB_Global").values() if self._replica is not None else ()
+        return next((int(row["nb_cfg"]) for row in rows), 0)
+
+    @property
+    def identity(self) -> str:
+        """The UUID of SB_Global, which changes when SB is created anew."""
+        return next(iter(self._replica.table("SB_Global")), "") if self._replica is not None else ""
+
     def managed_orders(self) -> dict[str, tuple[str, ...]]:
         """Return the chassis of each distributed gateway port that Ovenbird may move, by descending priority."""
         return {_router_port(row): tuple(one["name"] for one in chassis) for row, chassis in self._managed()}
 
+    def orders(self) -> dict[str, tuple[str, ...]]:
+        """Return the same for all distributed gateway ports."""
+        return {_router_port(row): tuple(one["name"] for one in chassis) for row, chassis in self._distributed()}
+
     def _managed(self) -> Iterator[tuple[Row, list[Row]]]:
+        manages_all = self._cluster.manage_foreign_routers
+        return ((row, chassis) for row, chassis in self._distributed() if manages_all or OWNER in row["external_ids"])
+
+    def _distributed(self) -> Iterator[tuple[Row, list[Row]]]:
         if self._replica is None:
             return
         chassis, members, groups = map(self._replica.table, ("Chassis", "HA_Chassis", "HA_Chassis_Group"))
         for row in self._replica.table("Port_Binding").values():
-            is_managed = self._cluster.manage_foreign_routers or OWNER in row["external_ids"]
-            if row["type"] == CLAIMED and is_managed and row["ha_chassis_group"] in groups:
+            if row["type"] == CLAIMED and row["ha_chassis_group"] in groups:
                 listed = (members[uuid] for uuid in groups[row["ha_chassis_group"]]["ha_chassis"] if uuid in members)
                 order = sorted(listed, key=lambda one: -one["priority"])
                 yield row, [chassis[one["chassis"]] for one in order if one["chassis"] in chassis]

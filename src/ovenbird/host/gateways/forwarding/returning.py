@@ -6,7 +6,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.peers import Peers
-from ovenbird.plan.gateway_host.forwarding.returning import Orders, Ranks, port_filter, ranks_of
+from ovenbird.plan.gateway_host.forwarding.returning import Orders, Ranks, grants_of, ranks_of
 from ovenbird.process.tasks import run_together
 
 POLL_S = 0.05
@@ -26,28 +26,32 @@ class RankWatch:
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        await run_together(self._follow_orders, self._watch_return)
+        await run_together(self._follow_orders, self._watch_ranks)
 
     async def _follow_orders(self) -> None:
         chassis = self._chassis
         async for _ in self._rows.changes("HA_Chassis", "HA_Chassis_Group", "Port_Binding"):
-            by_chassis = self._rows.managed_orders()
-            self._orders = {port: tuple(map(chassis.host_of, order)) for port, order in by_chassis.items()}
+            orders = {port: tuple(map(chassis.host_of, order)) for port, order in self._rows.orders().items()}
+            self._orders = {port: orders[port] for port in self._rows.managed_orders()}
             own, others = chassis.host_of(chassis.name), chassis.forwarding.seen.gateways
-            self._peers.grants = {peer: port_filter(own, peer, self._orders) for peer in others}
+            # They cover all ports, because a gateway that has missed a change may still manage foreign routers.
+            self._peers.grants = {peer: grants_of(own, peer, orders) for peer in others}
+            self._peers.sb = self._rows.identity
             await asyncio.sleep(REREAD_S)
 
-    async def _watch_return(self) -> None:
+    async def _watch_ranks(self) -> None:
         forwarding, own = self._chassis.forwarding, self._chassis.host_of(self._chassis.name)
         while True:
-            await forwarding.until(lambda decision: decision.is_returning)
+            await forwarding.until(lambda decision: decision.needs_ranks)
             inputs: object = None
-            while forwarding.decision.is_returning:
-                filters = {peer: message.grants for peer, message in self._peers.messages.items()}
+            while forwarding.decision.needs_ranks:
+                self._peers.outdated_at = self._rows.nb_cfg if forwarding.decision.is_outdated else None
+                filters = {peer: self._peers.heard_grants[peer] for peer in self._peers.messages}
                 known = self._announcer.known
                 if inputs != (self._orders, known, filters):
                     inputs = self._orders, known, filters
                     ports = {address: self._announcer.gateway_port(address) for address in known}
                     forwarding.observe(ranks=ranks_of(own, self._orders, ports, filters))
                 await asyncio.sleep(POLL_S)
+            self._peers.outdated_at = None
             forwarding.observe(ranks=Ranks())

@@ -110,8 +110,17 @@ class GatewayHealthChecks:
             for name, hop in uplink.hops.items()
             if (mac := self._macs.get(name)) and hop.is_upstream and ":" not in hop.address
         }
+        hops = (hop for uplink in self.uplinks.values() for hop in uplink.prober.hops.values())
+        shared = {hop.name: f"{hop.mac} and {hop.rival_mac}" for hop in hops if hop.is_shared}
         ip_paths = {name: result for results in self._ip_paths.values() for name, result in results.items()}
-        return GatewayHealthReport(host=host, physnets=physnets, next_hops=upstream, loss=self._loss, ip_paths=ip_paths)
+        return GatewayHealthReport(
+            host=host,
+            physnets=physnets,
+            next_hops=upstream,
+            shared_next_hops=shared,
+            loss=self._loss,
+            ip_paths=ip_paths,
+        )
 
     def note_ip_paths(self, physnet: str, results: Mapping[str, IpPath], news: IpNews) -> None:
         """Store the results of the IP probes, for the report and for the other gateways."""

@@ -22,6 +22,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.chassis.tunnels import SMALL_BYTES
+from ovenbird.plan.gateway_host.forwarding.returning import Grants, Heard
 from ovenbird.plan.gateway_host.probes.loss import TunnelSampler
 from ovenbird.plan.gateway_host.probes.messages import ROUND_S, VALID_S, Message
 from ovenbird.process.tasks import first_of
@@ -42,8 +43,11 @@ class Peers:
         self._bridge: ProbeConnection | None = None
         self._gateways: dict[int, str] = {}
         """Tunnel port -> gateway."""
-        self.grants: Mapping[str, str] = {}
-        """Gateway -> the `Message.grants` for it."""
+        self.grants: Mapping[str, Grants] = {}
+        """Gateway -> the ports for which this one does not outrank it."""
+        self.heard_grants: dict[str, Heard] = {}
+        self.sb = ""
+        self.outdated_at: int | None = None
         self._own = Message()
         self._told_s = 0.0
         self._heard: dict[str, tuple[float, bytes, Message]] = {}
@@ -62,13 +66,14 @@ class Peers:
         """
         if self._bridge is None:
             return
+        message = replace(message, sb=self.sb, outdated_at=self.outdated_at)
         is_due = message != self._own or time.monotonic() - self._told_s >= ROUND_S
         if is_due:
             self._own, self._told_s = message, time.monotonic()
         for port, peer in self._gateways.items():
             if is_due or peer in message.unreached:
-                request = self._heard[peer][2].request if peer in self._heard else 0
-                sent = replace(message, heard_request=request, grants=self.grants.get(peer, ""))
+                heard = self._heard[peer][2] if peer in self._heard else Message()
+                sent = message.addressed(heard, self.grants.get(peer), time.monotonic())
                 self._bridge.send_message(port, MESSAGE, zlib.compress(json.dumps(to_json(sent)).encode()))
 
     async def run(self) -> None:
@@ -90,7 +95,9 @@ class Peers:
             elif peer := self._gateways.get(port):
                 _, before, message = self._heard.get(peer, (0.0, b"", Message()))
                 self._heard[peer] = time.monotonic(), payload, message if payload == before else _parse(payload)
-                if self._heard[peer][2].request != message.request:
+                latest = self._heard[peer][2]
+                self.heard_grants[peer] = self.heard_grants.get(peer, Heard()).after(latest.grants, latest.grants_page)
+                if (latest.request, latest.outdated_at) != (message.request, message.outdated_at):
                     self._told_s = 0.0
                 if payload != before:
                     self._on_news()

@@ -135,7 +135,8 @@ class UplinkProbes:
     def _watch_suspects(self) -> None:
         """Look for IP packets from the next hops that miss probes. On a lossy link, the sockets stay open."""
         now_s, hops = time.monotonic(), self.prober.hops.values()
-        recent = (hop for hop in hops if hop.state is State.OK and (hop.is_suspect or now_s - hop.lost_s < LOSSY_S))
+        in_doubt = (hop for hop in hops if hop.is_suspect or hop.other_replies or now_s - hop.lost_s < LOSSY_S)
+        recent = (hop for hop in in_doubt if hop.state is State.OK)
         wanted = [(hop.subject.target, hop.mac) for hop in islice(recent, MAX_WATCHED)]
         self._watch_only(wanted)
         for target, mac in set(wanted) - self._traffic.keys():

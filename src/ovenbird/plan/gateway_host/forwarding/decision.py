@@ -61,7 +61,7 @@ class Snapshot:
     isolated_peers_s: Mapping[str, float] = field(default_factory=dict)
     """Gateway -> when it last said that it is isolated."""
     ranks: Ranks = field(default_factory=Ranks)
-    """Gathered only while `Decision.is_returning`."""
+    """Gathered only while `Decision.needs_ranks`."""
     peer_round: pair.Round | None = None
     """The latest probes of the only other gateway."""
     shares_routers: bool = False
@@ -88,6 +88,8 @@ class State:
     first_sessions_s: float = -math.inf
     lost_gateway_s: float = -math.inf
     members_changed_s: float = 0.0
+    outdated_s: float = -math.inf
+    """When the host last lacked the SB members, or used its copy."""
     move: Move = field(default_factory=Move)
     pair: PairState = field(default_factory=PairState)
     yielding: Yield = field(default_factory=Yield)
@@ -130,6 +132,8 @@ class Decision:
     has_current_flows: bool = True
     may_announce: bool = True
     is_isolated: bool = False
+    is_outdated: bool = False
+    """Whether its flows may follow priorities that have been changed since."""
     probes_peer: bool = False
     has_timers: bool = False
     """Whether time alone may change the decision soon."""
@@ -140,10 +144,10 @@ class Decision:
         return not (self.reason or self.is_isolated)
 
     @property
-    def is_returning(self) -> bool:
-        """Whether its BFD sessions are down or still coming up, so that OVN may take the wrong routers for its own."""
+    def needs_ranks(self) -> bool:
+        """Whether OVN may take the wrong routers for its own: its BFD sessions are not all up, or it lacks SB."""
         is_gated = self.tunnels in (Tunnels.CLOSED, Tunnels.GATEWAYS_ONLY) or self.pause == Phase.GATEWAYS.value
-        return self.is_isolated or is_gated or bool(self.awaited)
+        return self.is_isolated or self.is_outdated or is_gated or bool(self.awaited)
 
     @property
     def has_yielded(self) -> bool:
@@ -159,7 +163,9 @@ def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision
     if isolated.recovering:
         has_sb = seen.southbound is not None and seen.southbound.path is Path.MEMBERS and bool(seen.follows_sb)
         held_back -= own_addresses(seen.ranks, seen.sessions or {}, seen.gateways, isolated.absent, has_sb=has_sb)
-    muted = held_back | state.muting.by_stale_flows
+    is_outdated = now_s - state.outdated_s < isolation.WORKS_S
+    given_way = returning.given_way(seen.ranks, seen.sessions or {}) if is_outdated else frozenset()
+    muted = held_back | given_way | state.muting.by_stale_flows
     answering = _without_macs(seen.served, muted)
     pause = _pause(state, now_s)
     # A paused ovn-controller keeps its flows, so the old gateway forwards until all senders have switched.
@@ -176,8 +182,9 @@ def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision
     # An announcement from stale flows would attract the traffic of a router that has moved.
     has_current_flows = not (seen.is_controller_bad or seen.is_paused)
     failed_peer = seen.peer_round.peer if seen.peer_round and state.pair.phase is pair.Phase.ALONE else ""
+    is_catching_up = isolated.recovering or (is_outdated and not _lacks_members(seen))
     return state, Decision(
-        reason=_reason(state, pause, is_early=is_early),
+        reason=_reason(state, pause, is_early=is_early, gives_way=not given_way.isdisjoint(seen.served)),
         tunnels=_tunnels(state),
         pause=pause,
         is_handing_over=is_handing_over,
@@ -191,8 +198,9 @@ def decide(before: State, seen: Snapshot, now_s: float) -> tuple[State, Decision
         has_current_flows=has_current_flows,
         may_announce=has_current_flows and not is_early and seen.startup is None,
         is_isolated=isolated.is_active,
+        is_outdated=is_outdated,
         probes_peer=state.pair.phase is not pair.Phase.IDLE,
-        has_timers=bool(pause or is_early or move.suppressed_s or state.awaited.addresses) or isolated.recovering,
+        has_timers=bool(pause or is_early or move.suppressed_s or state.awaited.addresses or is_catching_up),
     )
 
 
@@ -235,6 +243,7 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
         first_sessions_s=_first_sessions_s(before, seen, sessions, now_s),
         lost_gateway_s=now_s if has_lost_gateway else before.lost_gateway_s,
         members_changed_s=members_changed_s,
+        outdated_s=now_s if _lacks_members(seen) or _lacks_members(before.seen) else before.outdated_s,
         move=move,
         pair=paired,
         yielding=yielded,
@@ -242,6 +251,10 @@ def _advance(before: State, seen: Snapshot, now_s: float) -> State:
         muting=_muting(before.muting, seen, isolated, now_s),
         awaited=returning.awaited(before.awaited, seen.ranks, seen.served, isolated, now_s, is_shared=are_all_isolated),
     )
+
+
+def _lacks_members(seen: Snapshot) -> bool:
+    return seen.southbound is not None and not (seen.southbound.members and seen.southbound.path is Path.MEMBERS)
 
 
 def _pair(before: State, seen: Snapshot, sessions: Sessions) -> PairState:
@@ -339,7 +352,7 @@ def _southbound_step(state: State, now_s: float, *, needs_copy: bool) -> Step:
     return next_step(replace(state.seen.southbound, for_s=now_s - state.members_changed_s, needs_copy=needs_copy))
 
 
-def _reason(state: State, pause: str, *, is_early: bool) -> str:
+def _reason(state: State, pause: str, *, is_early: bool, gives_way: bool) -> str:
     """Return the most restrictive of the reasons that apply."""
     reasons = (
         (state.gate.phase is not Phase.OPEN, state.gate.phase.value),
@@ -348,6 +361,7 @@ def _reason(state: State, pause: str, *, is_early: bool) -> str:
         (state.isolation.recovering, "it was isolated, and does not know the active gateways yet"),
         (state.isolation.restricted, "all its BFD sessions are down"),
         (state.muting.by_stale_flows, "ovn-controller has failed, and other gateways have claimed its routers"),
+        (gives_way, "it lacks SB, and another gateway has newer priorities for its routers"),
         (pause, pause),
         (state.pair.phase is pair.Phase.ALONE, "the only other gateway has failed"),
         (is_early, "the senders of a planned move still use the old gateway"),

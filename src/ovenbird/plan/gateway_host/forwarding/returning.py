@@ -1,14 +1,19 @@
-"""Decides which routers a returning gateway serves at once (ADR 0062). Pure.
+"""Decides which routers a gateway may serve when its priorities may be outdated (ADR 0062). Pure.
 
 The other hosts send to it as soon as BFD is up, if it has the highest priority. Holding such a router back would be an
 outage that stock OVN does not have. Every other router stays where it is, and must not be answered for here.
 
 A controller may have lowered its priorities while it was cut off from SB. Each gateway therefore tells each other one
-for which ports it does not outrank it. These messages pass the tunnels before BFD is up.
+for which ports it does not outrank it. These messages pass the tunnels before BFD is up. For as long as a gateway
+lacks SB, it gives way to each live one that has newer priorities and outranks it.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import cached_property, lru_cache
+from hashlib import blake2b
+from itertools import batched
 from zlib import crc32
 
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
@@ -16,6 +21,9 @@ from ovenbird.plan.gateway_host.forwarding.isolation import ABSENT_S, Isolation
 
 FILTER_BITS = 2048
 """If two ports share a bit, a gateway may answer for one of them too early, as it does in stock OVN."""
+PAGE_BITS, PAGE_HASHES, PAGES = 4096, 4, 8
+"""Giving way must be exact, so it uses further Bloom filters. Each message has one of them, and the others follow."""
+PORTS_PER_PAGE = 64
 CLAIM_S = 2.0
 """How long ovn-controller may take to install a router's flows after the first tunnel has recovered."""
 
@@ -31,6 +39,8 @@ class Ranks:
     """Address of one of its routers -> the gateways with a higher priority, according to its own copy of SB."""
     granted: Mapping[str, frozenset[Announcement] | None] = field(default_factory=dict)
     """Gateway whose messages arrive -> the addresses for which that does not outrank it; None if it does not say."""
+    overruled: Mapping[str, frozenset[Announcement]] = field(default_factory=dict)
+    """Gateway with newer priorities -> the addresses for which that outranks it, although its own copy says not."""
 
     @property
     def is_first_anywhere(self) -> bool:
@@ -65,31 +75,74 @@ def awaited(
     return Awaited(addresses=own, until_s=now_s + CLAIM_S) if now_s - state.alone_since_s < ABSENT_S else Awaited()
 
 
-def port_filter(sender: str, recipient: str, orders: Orders) -> str:
-    """Return the ports for which a gateway does not outrank another one, as a hexadecimal bit mask."""
-    mask = 0
-    for port, order in orders.items():
-        if recipient in order and sender not in order[: order.index(recipient)]:
-            mask |= _bit(port)
-    return f"{mask:x}"
+@dataclass(frozen=True)
+class Grants:
+    """The ports for which a gateway does not outrank another one."""
+
+    ports: frozenset[str]
+
+    @cached_property
+    def mask(self) -> str:
+        """The short filter, in hexadecimal."""
+        return f"{sum(set(map(_bit, self.ports))):x}"
+
+    @cached_property
+    def pages(self) -> tuple[str, ...]:
+        """The further filters. Each has a checksum of the ports, its number and its bits."""
+        checksum, count = crc32(" ".join(sorted(self.ports)).encode()), 1 + len(self.ports) // PORTS_PER_PAGE
+        bits = ({bit for port in self.ports for bit in _page_bits(port)[page]} for page in range(min(count, PAGES)))
+        return tuple(f"{checksum:x} {page} {sum(1 << bit for bit in each):x}" for page, each in enumerate(bits))
 
 
-def ranks_of(gateway: str, orders: Orders, ports: Mapping[Announcement, str], filters: Mapping[str, str]) -> Ranks:
-    """Return a gateway's ranks. `ports` has each address's gateway port, and `filters` each peer's `port_filter`."""
+@dataclass(frozen=True, slots=True)
+class Heard:
+    """What a gateway has received of another one's `Grants`."""
+
+    mask: str = ""
+    pages: frozenset[str] = frozenset()
+    """They are sent only while the sender has the newer priorities."""
+
+    def after(self, mask: str, page: str) -> Heard:
+        """Add a message. Earlier pages stay valid until the ports change."""
+        checksum = page.partition(" ")[0]
+        kept = (each for each in self.pages if each.partition(" ")[0] == checksum)
+        return Heard(mask, frozenset((page, *kept)) if page else frozenset())
+
+
+def grants_of(sender: str, recipient: str, orders: Orders) -> Grants:
+    """Return the ports for which a gateway does not outrank another one."""
+    listed = ((port, order) for port, order in orders.items() if recipient in order)
+    return Grants(frozenset(port for port, order in listed if sender not in order[: order.index(recipient)]))
+
+
+def ranks_of(gateway: str, orders: Orders, ports: Mapping[Announcement, str], heard: Mapping[str, Heard]) -> Ranks:
+    """Return a gateway's ranks. `ports` has each address's gateway port, and `heard` what each peer has sent."""
     above = {}
     for address, port in ports.items():
         order = orders.get(port, ())
         if gateway in order:
             above[address] = frozenset(order[: order.index(gateway)])
-    granted: dict[str, frozenset[Announcement] | None] = {}
-    for peer, text in filters.items():
-        try:
-            mask = int(text, 16)
-        except ValueError:
-            granted[peer] = None
-        else:
+    granted: dict[str, frozenset[Announcement] | None] = dict.fromkeys(heard)
+    overruled = {}
+    for peer, told in heard.items():
+        with suppress(ValueError, IndexError):  # it does not say
+            mask = int(told.mask, 16)
             granted[peer] = frozenset(address for address in above if mask & _bit(ports[address]))
-    return Ranks(above=above, granted=granted)
+            if told.pages:
+                disputed = {ports[address] for address in above if peer not in above[address]}
+                lost = disputed.difference(_in_pages(disputed, told.pages))
+                overruled[peer] = frozenset(address for address in above if ports[address] in lost)
+    return Ranks(above=above, granted=granted, overruled=overruled)
+
+
+def _in_pages(ports: Iterable[str], pages: Iterable[str]) -> Iterator[str]:
+    masks = [(int(number), int(bits, 16)) for _, number, bits in map(str.split, pages)]
+    return (port for port in ports if all(mask >> bit & 1 for page, mask in masks for bit in _page_bits(port)[page]))
+
+
+def given_way(ranks: Ranks, sessions: Mapping[str, bool | None]) -> frozenset[Announcement]:
+    """Return the addresses that a live gateway with newer priorities has."""
+    return frozenset[Announcement]().union(*(ours for peer, ours in ranks.overruled.items() if sessions.get(peer)))
 
 
 def own_addresses(
@@ -114,3 +167,11 @@ def _own(ranks: Ranks, absent: frozenset[str]) -> frozenset[Announcement]:
 
 def _bit(port: str) -> int:
     return 1 << crc32(port.encode()) % FILTER_BITS
+
+
+@lru_cache(maxsize=4096)
+def _page_bits(port: str) -> tuple[tuple[int, ...], ...]:
+    """Return a port's bits in each page."""
+    digest = blake2b(port.encode(), digest_size=2 * PAGE_HASHES * PAGES).digest()
+    bits = (int.from_bytes(pair) % PAGE_BITS for pair in batched(digest, 2, strict=True))
+    return tuple(batched(bits, PAGE_HASHES, strict=True))

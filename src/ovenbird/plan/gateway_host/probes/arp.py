@@ -17,7 +17,7 @@ from ovenbird.model.reports.loss import NO_LOSS, UplinkLoss
 from ovenbird.plan.gateway_host.budget import Bucket, shares
 from ovenbird.plan.gateway_host.probes.loss import LossWindow
 from ovenbird.plan.gateway_host.probes.messages import POLICED_RATE, Experience
-from ovenbird.plan.gateway_host.probes.probed_hop import FAILURE_THRESHOLD, NextHop, Probe, Subject
+from ovenbird.plan.gateway_host.probes.probed_hop import FAILURE_THRESHOLD, FORWARDED_S, NextHop, Probe, Subject
 
 SUCCESS_THRESHOLD = 3
 """The consecutive replies after which it is up again."""
@@ -30,8 +30,6 @@ CHANCE = 1e-6
 SHARED_MISSES, LOSSY_MISSES = 25, 60
 """The most misses that are ever needed: if no gateway gets replies, and if all lose some."""
 DOUBT_MISSES = 3
-FORWARDED_S = 1.0
-"""For this long after its last IP packet, a next hop counts as forwarding."""
 FULL_SIZE_EVERY = 5
 WITNESSES = 2
 """If this many other next hops fall silent with the sentinel, all count as down."""
@@ -181,7 +179,7 @@ class Prober[Address]:
             senders.setdefault(name, []).append(mac)
         for name, macs in senders.items():
             self._reply(self.hops[name])
-            self.hops[name].identify(macs)
+            self.hops[name].identify(macs, now_s)
         for hop in self.hops.values():
             if hop.pending and now_s - hop.sent_s >= self._timeout_s(hop) - EARLY_S:
                 if switch_alive_s is not None and (not hop.missed or switch_alive_s >= hop.sent_s):
@@ -465,8 +463,9 @@ class Prober[Address]:
         # Only now does a miss interrupt the replies. Otherwise a next hop that returns with late ones would stay down.
         if hop.missed:
             hop.answered = 0
-        # After a miss it is a broadcast, because the MAC address may have changed in an upstream failover.
-        hop.pending = Probe(hop.name, "" if hop.missed or hop.other_replies else hop.mac, size_bytes)
+        is_broadcast = hop.needs_broadcast(self._now_s)
+        hop.pending = Probe(hop.name, "" if is_broadcast else hop.mac, size_bytes)
+        hop.broadcast_s = self._now_s if is_broadcast else hop.broadcast_s
         hop.sent_s = self._now_s
         hop.checks = max(0, hop.checks - 1)
         self._sent_s.append(self._now_s)

@@ -1,12 +1,16 @@
 """What gateways tell each other through their tunnels. The field names are JSON keys, as in a host report. Pure."""
 
+import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from ovenbird.plan.gateway_host.forwarding.returning import Grants
 from ovenbird.plan.gateway_host.forwarding.yielding import Offer
 
 ROUND_S = 0.5
 VALID_S = 2.0
+PAGE_S = 2 * ROUND_S
+"""How long each page of the grants is sent, so that no round misses one."""
 POLICED_RATE = 0.15
 """If all gateways miss this many probes, the misses may not be independent: a policer can starve one of them."""
 
@@ -60,7 +64,22 @@ class Message:
     can_serve: tuple[str, ...] = field(default_factory=tuple)
     unreached: tuple[str, ...] = field(default_factory=tuple)
     grants: str = ""
-    """The gateway ports for which the sender does not outrank the recipient (`forwarding.returning.port_filter`)."""
+    """The gateway ports for which the sender does not outrank the recipient (`forwarding.returning.Grants`)."""
+    grants_page: str = ""
+    """One of `Grants.pages`, if the sender has newer priorities than the recipient."""
+    sb: str = ""
+    """The UUID of SB_Global. After a restore from a backup, the gateways that have SB may have the older priorities."""
+    outdated_at: int | None = None
+    """While the sender's priorities may be outdated: the last nb_cfg that it has seen."""
+
+    def addressed(self, heard: Message, grants: Grants | None, now_s: float) -> Message:
+        """Return this message for one recipient, given the last one from it."""
+        if grants is None:
+            return replace(self, heard_request=heard.request)
+        own = math.inf if self.outdated_at is None else self.outdated_at
+        is_newer = heard.outdated_at is not None and heard.sb == self.sb and own > heard.outdated_at
+        page = grants.pages[int(now_s / PAGE_S) % len(grants.pages)] if is_newer else ""
+        return replace(self, heard_request=heard.request, grants=grants.mask, grants_page=page)
 
     @property
     def offer(self) -> Offer:

@@ -11,6 +11,10 @@ from ovenbird.plan.gateway_host.probes.loss import LossWindow
 
 FAILURE_THRESHOLD = 5
 """The fewest consecutive misses after which a next hop is down."""
+FORWARDED_S = 1.0
+"""How long a next hop counts as forwarding after its last IP packet."""
+RIVAL_S, RIVAL_CHECK_S = 60.0, 10.0
+"""How long another machine with a next hop's address is remembered, and how often a broadcast asks it again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +52,14 @@ class NextHop[Address]:
     """The MAC address that stopped answering when `mac` began to."""
     other_replies: int = 0
     """Consecutive replies that came only from other MAC addresses."""
+    other_since_s: float = -math.inf
+    """When the first of those arrived."""
+    rival_mac: str = ""
+    rival_s: float = -math.inf
+    """When that other MAC address last answered."""
+    is_shared: bool = False
+    """Whether `mac` has answered or forwarded since the other one first did, so that two machines have the address."""
+    broadcast_s: float = -math.inf
     missed: int = 0
     """Consecutive misses, apart from those of full-size probes."""
     answered: int = 0
@@ -62,7 +74,7 @@ class NextHop[Address]:
     silent_since_s: float = -math.inf
     """When the first of the missed probes was sent."""
     forwarded_s: float = -math.inf
-    """When an IP packet from its MAC address last arrived. The caller sets it while the next hop is suspect."""
+    """When an IP packet from its MAC address last arrived. The caller sets it while the next hop is in doubt."""
     window: LossWindow = field(default_factory=LossWindow)
 
     @property
@@ -86,13 +98,26 @@ class NextHop[Address]:
             self.replaced_mac = self.mac if self.missed or self.other_replies else ""
             self.mac, self.other_replies = mac, 0
 
-    def identify(self, macs: Sequence[str]) -> None:
+    def needs_broadcast(self, now_s: float) -> bool:
+        """Whether to ask all machines: its MAC address may have changed in an upstream failover, or is disputed."""
+        is_check_due = self.is_shared and now_s - self.broadcast_s >= RIVAL_CHECK_S
+        return bool(self.missed or self.other_replies) or is_check_due
+
+    def identify(self, macs: Sequence[str], now_s: float) -> None:
         """Take the senders of its replies. After a failover upstream, the former master may answer too."""
         if self.replaced_mac in macs:
             self.replaced_mac = ""
         self.mac = self.mac or macs[0]
         self.other_replies = 0 if self.mac in macs else self.other_replies + 1
-        if self.other_replies >= FAILURE_THRESHOLD:
-            self.mac, self.replaced_mac, self.other_replies = macs[0], self.mac, 0
+        self.other_since_s = now_s if self.other_replies == 1 else self.other_since_s
+        if rival := next((mac for mac in macs if mac != self.mac), ""):
+            self.rival_mac, self.rival_s = rival, now_s
+        # A router whose control plane is busy answers no ARP request, but keeps forwarding.
+        forwards = now_s - self.forwarded_s < FORWARDED_S
+        is_silent = self.other_replies >= FAILURE_THRESHOLD and now_s - self.other_since_s >= FORWARDED_S
+        is_alive = self.mac in macs or (is_silent and forwards)
+        self.is_shared = now_s - self.rival_s < RIVAL_S and self.rival_mac != self.mac and (self.is_shared or is_alive)
+        if is_silent and not forwards:
+            self.mac, self.replaced_mac, self.other_replies, self.is_shared = macs[0], self.mac, 0, False
         elif self.other_replies:
             self.checks = max(1, self.checks)

@@ -8,6 +8,9 @@ from ovenbird.plan.gateways.snapshot import answers_probes
 
 CUT_S, SLOW_CUT_S = 0.8, 5.0
 """How long a host must have been cut off: if both ends have just seen their session fail, and otherwise."""
+UNSTEADY_CUT_S, UNSTEADY_S = 20.0, 60.0
+"""How long a cut must last at a host whose link may be full, and for how long a flap of its sessions suggests that."""
+LOSSY_PERCENT = 5.0
 
 Reports = Mapping[str, HostFacts]
 """The current reports, by host."""
@@ -24,6 +27,8 @@ class Cuts:
     suspects: Mapping[Link, tuple[float, float]] = field(default_factory=dict)
     """Since when, and how long that must last if the host agrees."""
     confirmed: frozenset[Link] = frozenset()
+    flapped_s: Mapping[Link, float] = field(default_factory=dict)
+    """When a session that had failed alone came up again."""
 
 
 def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: float) -> Cuts:
@@ -49,6 +54,15 @@ def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: 
 
     # A cut outlasts the other gateway's session with that host, which may flap or end with a change of the groups.
     confirmed = {(gateway, host) for gateway, host in before.confirmed.intersection(down) if host in reports}
+    flapped_s = {link: at_s for link, at_s in before.flapped_s.items() if now_s - at_s < UNSTEADY_S}
+    recovered = (link for link, (_, wait_s) in before.suspects.items() if link in up and wait_s == CUT_S)
+    flapped_s |= dict.fromkeys(recovered, now_s)
+
+    def is_unsteady(gateway: str, host: str) -> bool:
+        """Whether the host has trouble with other gateways too. A full link takes its sessions down one at a time."""
+        others = (name for name in gateways if name not in (gateway, host) and name in reports)
+        return any((name, host) in flapped_s or _loses_probes(reports[name], host) for name in others)
+
     suspects = {}
     for gateway, host in down:
         # Probes of many hosts take long to notice a dead one. A host that reports the cut itself is alive.
@@ -60,9 +74,15 @@ def find_cuts(before: Cuts, gateways: Collection[str], reports: Reports, now_s: 
         # A gateway that has left the host's groups has no session with it, so the host can neither agree nor deny.
         has_no_session = host in reports and gateway not in reports[host].bfd_up
         is_inherited = before.up is None and has_no_session
-        if now_s - since_s >= (wait_s if is_inherited or host_sees_down(gateway, host) else SLOW_CUT_S):
+        needed_s = wait_s if is_inherited or host_sees_down(gateway, host) else SLOW_CUT_S
+        if now_s - since_s >= (UNSTEADY_CUT_S if host not in gateways and is_unsteady(gateway, host) else needed_s):
             confirmed.add((gateway, host))
-    return Cuts(up=up, suspects=suspects, confirmed=frozenset(confirmed))
+    return Cuts(up=up, suspects=suspects, confirmed=frozenset(confirmed), flapped_s=flapped_s)
+
+
+def _loses_probes(facts: HostFacts, host: str) -> bool:
+    loss = facts.fitness.loss.hosts.get(host)
+    return loss is not None and loss.percent >= LOSSY_PERCENT
 
 
 def _wait_s(before: Cuts, link: Link) -> float:

@@ -63,6 +63,8 @@ class Host:
     """The gateway that it has found dead on both networks (`ovenbird.plan.gateway_host.forwarding.pair`)."""
     is_out_of_groups: bool = False
     """Whether its tunnel probes reach hosts with which it has no BFD session."""
+    is_stranded: bool = False
+    """Whether it has been forwarding without SB for so long that it is not about to reconnect."""
 
     @property
     def has_heartbeat(self) -> bool:
@@ -157,7 +159,8 @@ def evaluate(
             failures_s[pair] = current.failures_s
             current = _with_recovery(current, first, second, now_s, is_unstable=pair in unstable)
             current = _remaining(current, first, second, hosts if current.lost else witnesses, failing)
-        if current is not None and _has_recovered(current, hold_down, now_s):
+        is_rejoined = pair not in unstable and _has_rejoined_without_sb(first, second)
+        if current is not None and (is_rejoined or _has_recovered(current, hold_down, now_s)):
             current = None
 
         suspect = _suspected_death(first, second, hosts)
@@ -399,6 +402,12 @@ def _remaining(
     return None if is_recovering else Partition(why=PairFault.PARTITION, failures_s=known.failures_s)
 
 
+def _has_rejoined_without_sb(first: Host, second: Host) -> bool:
+    """Return whether their session is up, and one is stranded. That never confirms, and still has the old groups."""
+    ends = {one.bfd.get(other.name) for one, other in ((first, second), (second, first)) if one.has_heartbeat}
+    return (first.is_stranded or second.is_stranded) and ends == {True}
+
+
 def _has_recovered(partition: Partition, hold_down: HoldDown, now_s: float) -> bool:
     """Return whether the pair's session has been up for the whole hold-down."""
     if partition.recovered_since_s is None:
@@ -425,7 +434,9 @@ def _has_others(host: Host, partner: str) -> bool:
     return any(peer != partner for peer in host.bfd)
 
 
-def chassis_states(snapshot: Snapshot, needed: Collection[str] = (), probed: Collection[str] = ()) -> tuple[Host, ...]:
+def chassis_states(
+    snapshot: Snapshot, needed: Collection[str] = (), probed: Collection[str] = (), stranded: Collection[str] = ()
+) -> tuple[Host, ...]:
     """Return the state of every chassis, including its BFD view of the others. Routers depend on the `needed` ones."""
     states = []
     for host in snapshot.cluster.hosts:
@@ -443,6 +454,7 @@ def chassis_states(snapshot: Snapshot, needed: Collection[str] = (), probed: Col
                 bfd=facts.bfd_up,
                 is_held=facts.held is not False,
                 is_out_of_groups=host.name in probed,
+                is_stranded=host.name in stranded,
                 failed_peer=facts.southbound.failed_peer if facts.southbound else "",
             )
         )

@@ -17,7 +17,7 @@ from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers
 from ovenbird.plan.gateways.health.checks import has_failed_check
 from ovenbird.plan.gateways.health.partition import chassis_states, seen_by
 from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, OVS_VSWITCHD
-from ovenbird.plan.gateways.snapshot import Report, Snapshot, stalled_senders, without_management
+from ovenbird.plan.gateways.snapshot import Report, Snapshot, stalled_hosts, stalled_senders, without_management
 from ovenbird.plan.gateways.values import Gateways
 
 BEHIND_S = 5.0
@@ -187,6 +187,7 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
         lost=state.lost - without_management(snapshot),
         not_rejoined=snapshot.not_rejoined,
         stalled=stalled_senders(snapshot),
+        without_sb=stalled_hosts(snapshot),
         with_failed_checks=frozenset(name for name, facts in reported.items() if has_failed_check(facts.fitness)),
     )
 

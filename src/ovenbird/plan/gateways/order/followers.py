@@ -9,8 +9,10 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from ovenbird.model.reports.facts import CONNECTED
-from ovenbird.plan.gateways.snapshot import Snapshot, answering_hosts
+from ovenbird.plan.gateways.snapshot import Snapshot, answering_hosts, cut_off_hosts, must_follow
+
+STRANDED_S = 10.0
+"""How long a host must have lacked SB before a router returns for it. It may wait 8 s before it reconnects."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,17 +22,27 @@ class Confirmations:
     numbers: Mapping[str, int] = field(default_factory=dict)
     at_s: Mapping[str, float] = field(default_factory=dict)
     """Host -> when its nb_cfg was last seen to change."""
+    cut_off_s: Mapping[str, float] = field(default_factory=dict)
+    """Host -> since when it has been one of the `cut_off_hosts`, or down afterwards."""
 
 
 def observe(before: Confirmations, snapshot: Snapshot, now_s: float) -> Confirmations:
     """Return the state after a snapshot."""
-    if snapshot.confirmed == before.numbers:
+    cut_off, reports = cut_off_hosts(snapshot), snapshot.reports
+    silent = {host for host in before.cut_off_s if host in reports and not reports[host].has_heartbeat}
+    cut_off_s = {host: before.cut_off_s.get(host, now_s) for host in cut_off | silent}
+    if (snapshot.confirmed, cut_off_s) == (before.numbers, before.cut_off_s):
         return before
     at_s = {
         host: before.at_s.get(host, -math.inf) if before.numbers.get(host, number) == number else now_s
         for host, number in snapshot.confirmed.items()
     }
-    return Confirmations(numbers=snapshot.confirmed, at_s=at_s)
+    return Confirmations(numbers=snapshot.confirmed, at_s=at_s, cut_off_s=cut_off_s)
+
+
+def stranded(confirmations: Confirmations, stalled: Iterable[str], now_s: float) -> frozenset[str]:
+    """Return those of the stalled hosts that are not about to reconnect."""
+    return frozenset(host for host in stalled if now_s - confirmations.cut_off_s.get(host, now_s) >= STRANDED_S)
 
 
 @dataclass(frozen=True, eq=False)
@@ -40,16 +52,11 @@ class Followers:
     snapshot: Snapshot
     confirmations: Confirmations
     dead: frozenset[str]
+    stranded: frozenset[str]
 
-    def unconfirmed(self, ports: Iterable[str], since_s: float) -> frozenset[str]:
-        """Return the hosts that must follow these ports, and have confirmed no nb_cfg after a time."""
-        hosts = set[str]()
-        for port in ports:
-            hosts |= self._senders.get(port, frozenset())
-            # An active gateway that does not learn of the move would keep answering beside the new one.
-            active = self.snapshot.active.get(port)
-            if active is not None and not self._has_failed_controller(active):
-                hosts.add(active)
+    def unconfirmed(self, ports: Iterable[str], gateway: str, since_s: float) -> frozenset[str]:
+        """Return the hosts that must follow these ports to a gateway, and have confirmed no nb_cfg after a time."""
+        hosts = {gateway}.union(*(must_follow(self.snapshot, port, self._senders.get(port, ())) for port in ports))
         at_s = self.confirmations.at_s
         return frozenset(host for host in hosts & self._forwarding if at_s.get(host, -math.inf) <= since_s)
 
@@ -68,8 +75,3 @@ class Followers:
         reporting = {name for name, report in reports if report.has_heartbeat}
         held = {name for name, report in reports if report.has_heartbeat and report.facts.held}
         return frozenset((reporting | answering_hosts(self.snapshot)) - held - self.dead)
-
-    def _has_failed_controller(self, gateway: str) -> bool:
-        """Whether its agent knows that. The agent then mutes the routers that other gateways claim."""
-        report = self.snapshot.reports.get(gateway)
-        return report is not None and report.has_heartbeat and report.facts.controller not in (None, CONNECTED)

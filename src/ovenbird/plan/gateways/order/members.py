@@ -13,11 +13,12 @@ from ovenbird.plan.gateways.foreign.states import MODE
 from ovenbird.plan.gateways.health.assessment import Assessment
 from ovenbird.plan.gateways.health.partition import Pair, Partition, allowed_members, format_partitions
 from ovenbird.plan.gateways.order.assignment import Schedule, schedule
+from ovenbird.plan.gateways.order.earlier import order_at
 from ovenbird.plan.gateways.ports import DeclaredPort, Ports
 from ovenbird.plan.gateways.requirements import RouterNeed, is_eligible
 from ovenbird.plan.gateways.snapshot import Request, Snapshot, gateway_hosts, senders_by_list
 from ovenbird.plan.gateways.values import Fault, Gateways, RouterState
-from ovenbird.plan.objects.rows import Gateway, Placement
+from ovenbird.plan.objects.rows import EarlierOrders, Gateway, Placement
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +39,8 @@ class Conditions:
     active: Mapping[str, str | None]
     requests: Mapping[str, Request]
     trials: Mapping[str, str]
+    nb_cfg: int | None
+    confirmed: Mapping[str, int]
 
 
 def conditions_of(
@@ -59,6 +62,8 @@ def conditions_of(
         active=snapshot.active,
         requests=snapshot.requests,
         trials=assessment.tried(snapshot.ports),
+        nb_cfg=snapshot.nb_cfg,
+        confirmed=snapshot.confirmed,
     )
 
 
@@ -165,6 +170,16 @@ def foreign_state(port: ForeignPort, order: Sequence[str], conditions: Condition
         mode=MODE,
         together=port.gateways.uuid if port.is_shared else "",
     )
+
+
+def with_missed(router: RouterState, earlier: EarlierOrders, conditions: Conditions) -> RouterState:
+    """Add the orders of the gateways, and of the hosts without SB, that have not confirmed the last change."""
+    if not earlier:
+        return router
+    confirmed, nb_cfg = conditions.confirmed, conditions.nb_cfg or 0
+    behind = (host for host in router.eligible | conditions.gateways.without_sb if confirmed.get(host, nb_cfg) < nb_cfg)
+    missed = {host: order for host in behind if (order := order_at(earlier, confirmed[host]))}
+    return replace(router, missed=missed) if missed else router
 
 
 def with_request(router: RouterState, request: Request | None, carried_out: int | None) -> RouterState:

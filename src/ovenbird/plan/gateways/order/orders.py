@@ -3,17 +3,24 @@
 Declared and foreign routers take the same steps. They differ only in how their order is read and written.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.plan.gateways.foreign import states
 from ovenbird.plan.gateways.foreign.lists import ForeignPort, GatewayList
 from ovenbird.plan.gateways.foreign.states import ListState
 from ovenbird.plan.gateways.health.partition import Pair, format_partitions, parse_partitions
-from ovenbird.plan.gateways.order import priorities
+from ovenbird.plan.gateways.order import earlier, priorities
 from ovenbird.plan.gateways.order.assignment import Unplaced, renumbered
 from ovenbird.plan.gateways.order.followers import Followers
-from ovenbird.plan.gateways.order.members import Conditions, choose_members, declared_state, foreign_state, with_request
+from ovenbird.plan.gateways.order.members import (
+    Conditions,
+    choose_members,
+    declared_state,
+    foreign_state,
+    with_missed,
+    with_request,
+)
 from ovenbird.plan.gateways.order.priorities import FailbackState, OrderDecision, merge_group
 from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.plan.gateways.ports import Ports
@@ -58,6 +65,8 @@ class Orders:
     """When this controller took over."""
     awaited: frozenset[frozenset[str]] = frozenset()
     """For each list that waits: the hosts that have to confirm an nb_cfg."""
+    is_unwritten: bool = False
+    """Whether the next transaction in NB changes an order. It must increment nb_cfg too (`earlier`)."""
 
     @property
     def ports(self) -> Ports:
@@ -91,7 +100,36 @@ def advance(
             draft.decide_foreign([conditions.ports.foreign[port] for port in groups[first_port]])
         elif first_port in orders.placement.routers:
             draft.decide_declared(groups[first_port])
-    return draft.result(), tuple(draft.promotions)
+    return _with_earlier(before, draft.result(), due), tuple(draft.promotions)
+
+
+def _with_earlier(before: Orders, after: Orders, decided: Collection[str]) -> Orders:
+    """Record the orders that a decision has replaced. The record is pruned only then, which saves a write."""
+    conditions, stored = after.conditions, before.placement.earlier
+    assert conditions is not None
+    by_port, nb_cfg = dict(stored), conditions.nb_cfg
+    if nb_cfg is None:
+        return replace(after, placement=replace(after.placement, earlier=stored))
+    if before.conditions is None or conditions.ports is not before.ports or nb_cfg < (before.conditions.nb_cfg or 0):
+        groups = conditions.ports.groups  # a restored NB may also have a lower nb_cfg
+        by_port = {port: one for port, one in stored.items() if port in groups and one and one[-1][0] <= nb_cfg}
+    changed = {port: earlier.prolonged(by_port.get(port, ()), nb_cfg) for port in before.waiting}
+    for port in conditions.ports.groups.keys() & decided - before.waiting.keys():
+        if (replaced := _order_before(before, conditions.ports, port)) and replaced != after.order_of(port):
+            changed[port] = earlier.with_change(by_port.get(port, ()), replaced, nb_cfg)
+    if changed := {port: one for port, one in changed.items() if one and one != by_port.get(port)}:
+        by_port = earlier.in_use(by_port, {nb_cfg, *conditions.confirmed.values()}) | changed
+    return replace(
+        after,
+        placement=replace(after.placement, earlier=by_port),
+        is_unwritten=after.is_unwritten or bool(changed.keys() - after.waiting.keys()),
+    )
+
+
+def _order_before(before: Orders, ports: Ports, port: str) -> tuple[str, ...]:
+    if port in ports.foreign and port not in before.ports.foreign:
+        return ports.foreign[port].gateways.order
+    return before.order_of(port)
 
 
 def _with_members(before: Orders, conditions: Conditions) -> Orders:
@@ -276,9 +314,10 @@ class _Draft:
             if not priorities.still_forwards(router, self._waiting[name].before, self._conditions.gateways):
                 del self._waiting[name]
         memory = next((self._memories[name] for name in names if name in self._memories), None)
-        if router.active and memory and self._is_move_cancelled(router, names, memory):
+        if self._waiting.keys().isdisjoint(names):
+            router = with_missed(router, self._before.placement.earlier.get(router.name, ()), self._conditions)
+        elif router.active and self._is_move_cancelled(router, names):
             router = replace(router, order=tuple(dict.fromkeys((router.active, *router.order))))
-            memory = replace(memory, left="")
             for name in names:
                 self._waiting.pop(name, None)
         is_taken_out = previous_first in router.partitioned
@@ -292,23 +331,27 @@ class _Draft:
             return replace(decision, cause=Cause.UNFIT if previous_first in router.avoided else Cause.UNPAIRED)
         return decision
 
-    def _is_move_cancelled(self, router: RouterState, names: Sequence[str], memory: FailbackState) -> bool:
-        """Whether these ports still wait for a move that a host can no longer follow, or whose drain has ended."""
-        earlier, gateways = self._before.conditions, self._conditions.gateways
-        if earlier is None or router.active not in router.eligible or self._waiting.keys().isdisjoint(names):
+    def _is_move_cancelled(self, router: RouterState, names: Sequence[str]) -> bool:
+        """Whether these ports wait for a move that a host can no longer follow, or whose drain has ended."""
+        before, gateways = self._before.conditions, self._conditions.gateways
+        if before is None or router.active not in router.eligible:
             return False
         # A request is not made again, so its move goes ahead. The router returns if it has stranded a host.
         requested = {request.gateway for name in names if (request := self._conditions.requests.get(name))}
         is_requested = router.order[0] in requested and router.active not in gateways.drained
-        if memory.left == router.active and not is_requested and priorities.stalled_hosts(router, gateways):
+        recorded, confirmed = self._before.placement.earlier.get(router.name, ()), self._conditions.confirmed
+        held = (
+            earlier.order_at(recorded, confirmed.get(host, 0)) for host in priorities.stalled_hosts(router, gateways)
+        )
+        if not is_requested and any(priorities.first_alive(order or (), gateways) == router.active for order in held):
             return True
-        return router.active == router.preferred and router.preferred in earlier.gateways.drained - gateways.drained
+        return router.active == router.preferred and router.preferred in before.gateways.drained - gateways.drained
 
     def _accept(self, router: RouterState, names: Sequence[str], decision: OrderDecision) -> None:
         first = decision.order[0]
         self._memories.update(dict.fromkeys(names, decision.memory))
         is_in_place = first == decision.preferred == router.active and first not in self._conditions.gateways.drained
-        if is_in_place and not (decision.awaited or decision.memory.left):
+        if is_in_place and not (decision.awaited or priorities.stalled_hosts(router, self._conditions.gateways)):
             self._unsettled.difference_update(names)
         else:
             self._unsettled.update(names)

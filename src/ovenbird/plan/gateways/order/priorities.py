@@ -5,7 +5,8 @@ back immediately, even with incomplete flows. To prevent that, the active gatewa
 failover. Failback to the preferred gateway is a later, planned move, made once that gateway is known to be healthy.
 
 A host that misses such a change would keep sending to the old gateway. The first gateway of a router whose traffic
-flows therefore changes only after the hosts that use the router have shown that they follow (`followers`).
+flows therefore changes only after the hosts that use the router have shown that they follow (`followers`). If a host
+has missed a change anyway, the router goes to the gateway that this host expects (`earlier`).
 
 Unknown state (None, or a gateway not known to be healthy) never causes a move, and a router is never left without a
 usable gateway.
@@ -17,7 +18,7 @@ from dataclasses import dataclass, replace
 
 from ovenbird.plan.gateways.bfd_timers import HANDSHAKE_S
 from ovenbird.plan.gateways.hysteresis import held_since
-from ovenbird.plan.gateways.order.followers import Followers
+from ovenbird.plan.gateways.order.followers import STRANDED_S, Followers
 from ovenbird.plan.gateways.values import PLANNED_CAUSES, Cause, Failback, Fault, Gateways, RouterState
 
 PENDING_S = 10.0
@@ -31,8 +32,8 @@ ADOPT_EVERY_S = 5.0
 """The minimum interval between two reorderings after failovers, because gateways may be competing for the router."""
 FRESH_S = 0.1
 """A confirmation that has arrived this shortly before a change became due spares it a round trip."""
-STRANDED_S = 10.0
-"""A stalled host that has confirmed nothing for this long after a change has missed that change."""
+UNCLAIMED_S = 2.0
+"""How long a gateway may take to claim a router before the router returns to a working one that it has left."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,8 +54,8 @@ class FailbackState:
     """When a partitioned gateway last returned to the group."""
     asked_s: float | None = None
     """Since when a change of the first gateway has been waiting for the hosts that use the router."""
-    left: str = ""
-    """The earlier first gateway, until all hosts that use the router have confirmed an nb_cfg since it changed."""
+    unaware: str = ""
+    """A gateway whose move was undone, until it has confirmed that. It counts as healthy for a few more seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +68,7 @@ class OrderDecision:
     cause: Cause | None = None
     """Why the first gateway changed; None if it did not."""
     awaited: frozenset[str] = frozenset()
-    """The hosts that have to confirm an nb_cfg, before a change or after one."""
+    """The hosts that have to confirm an nb_cfg before a change."""
 
 
 def decide(
@@ -88,18 +89,25 @@ def decide(
         router = replace(router, preferred=router.requested)
     leader = router.order[0]
     memory = _observe(router, memory, now_s)
-    awaited = _unconfirmed(router, followers, memory.changed_s) if memory.left else frozenset()
-    if memory.left and not awaited:
-        memory = replace(memory, left="")
-
-    first, cause = _choose_first(router, memory, gateways, now_s)
-    has_traffic = _has_traffic(router, gateways)
+    router = with_unreported_claim(router, gateways)
+    if memory.unaware:
+        router = replace(router, eligible=router.eligible - {memory.unaware})
+    has_traffic, stalled = _has_traffic(router, gateways), stalled_hosts(router, gateways)
+    if stalled and has_traffic:
+        is_lasting = followers is not None and not stalled.isdisjoint(followers.stranded)
+        is_due = is_lasting and now_s - memory.changed_s >= STRANDED_S
+        first, cause = _expected_by(stalled, router, gateways, is_due=is_due) or (leader, None)
+    elif undone := _undone(router, memory, gateways, now_s):
+        first, cause, memory = undone, Cause.UNFIT, replace(memory, unaware=first_alive(router.order, gateways))
+    else:
+        first, cause = _choose_first(router, memory, gateways, now_s)
     asked_s = held_since(memory.asked_s, first != leader and has_traffic and not _is_urgent(router, cause), now_s)
-    missing = frozenset[str]() if asked_s is None else _unconfirmed(router, followers, asked_s - FRESH_S)
-    if first == memory.left:
-        missing -= awaited - {router.active}  # they still send there
+    missing = frozenset[str]()
+    if asked_s is not None and followers is not None:
+        missing = followers.unconfirmed(router.merged or (router.name,), first, asked_s - FRESH_S)
+        missing -= {host for host in gateways.without_sb if _choice_of(host, router, gateways) == first}
     if missing:
-        first, awaited = leader, missing
+        first = leader
     # The senders have had no BFD session with a partitioned gateway, and do not use it until those are up.
     if cause in PLANNED_CAUSES and leader not in gateways.avoided and now_s - memory.rejoined_s < NEW_ORDER_S:
         first = leader
@@ -110,12 +118,10 @@ def decide(
     memory = replace(memory, asked_s=asked_s if first == leader else None)
     if first == leader:
         cause = None
-    elif followers is not None:
-        memory = replace(memory, left="" if first == memory.left else memory.left or leader)
     # Behind a dead first gateway, the order of the standbys decides which one serves.
-    is_held = first == leader != router.active and has_traffic and (missing or stalled_hosts(router, gateways))
+    is_held = first == leader != router.active and has_traffic and (missing or stalled)
     order = router.order if is_held else _reorder(router, first, gateways)
-    return OrderDecision(order=order, preferred=router.preferred, memory=memory, cause=cause, awaited=awaited)
+    return OrderDecision(order=order, preferred=router.preferred, memory=memory, cause=cause, awaited=missing)
 
 
 def merge_group(group: Sequence[RouterState]) -> RouterState:
@@ -144,6 +150,15 @@ def stalled_hosts(router: RouterState, gateways: Gateways) -> frozenset[str]:
     return frozenset[str]().union(*(gateways.stalled.get(port, ()) for port in (router.name, *router.merged)))
 
 
+def with_unreported_claim(router: RouterState, gateways: Gateways) -> RouterState:
+    """Make a gateway the active one that serves a router from its copy of SB, and so cannot claim it."""
+    if router.active is not None and router.active not in gateways.dead:
+        return router
+    serving = first_alive(router.order, gateways)
+    is_serving = serving in gateways.without_sb and _choice_of(serving, router, gateways) == serving
+    return replace(router, active=serving) if is_serving and not router.pinned else router
+
+
 def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gateways) -> list[str]:
     """Return the standbys in the order in which OVN should try them. Those in service keep their order.
 
@@ -164,6 +179,8 @@ def _observe(router: RouterState, memory: FailbackState, now_s: float) -> Failba
     leader = router.order[0]
     if router.active == leader and not memory.settled:
         memory = replace(memory, settled=True)
+    if memory.unaware and memory.unaware not in router.missed:
+        memory = replace(memory, unaware="")
     if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
         memory = replace(memory, preferred_failed_s=now_s)
     if memory.partitioned != router.partitioned:
@@ -172,15 +189,52 @@ def _observe(router: RouterState, memory: FailbackState, now_s: float) -> Failba
     return memory
 
 
+def first_alive(order: Iterable[str], gateways: Gateways) -> str:
+    """Return the gateway that OVN makes active with this order, or ""."""
+    return next((gateway for gateway in order if gateway not in gateways.dead), "")
+
+
+def _choice_of(host: str, router: RouterState, gateways: Gateways) -> str:
+    """Return the gateway that is active by the order that a host has."""
+    return first_alive(router.missed.get(host, router.order), gateways)
+
+
+def _expected_by(
+    stalled: frozenset[str], router: RouterState, gateways: Gateways, *, is_due: bool
+) -> tuple[str, Cause] | None:
+    """Return the gateway to which all stalled hosts send, if the router should go there."""
+    expected, *others = {_choice_of(host, router, gateways) for host in stalled}
+    if others or expected == router.active or expected not in router.eligible:
+        return None
+    if _may_take_over(router, expected, gateways):
+        if expected == router.requested:
+            return expected, router.requested_cause
+        return (expected, Cause.FAILBACK) if is_due else None
+    # One without SB takes the router back as in stock OVN, unless it was left for a fault that BFD does not show.
+    is_willing = expected in gateways.without_sb and _choice_of(expected, router, gateways) == expected
+    is_usable = expected not in gateways.drained | gateways.with_failed_checks
+    return (expected, Cause.FAILOVER) if is_due and is_willing and is_usable else None
+
+
+def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> str | None:
+    """Return another gateway for a router that is not claimed, because its gateway has missed that change."""
+    unaware = first_alive(router.order, gateways)
+    expected = _choice_of(unaware, router, gateways)
+    is_claimed = router.active is not None and router.active not in gateways.dead
+    if is_claimed or expected == unaware or now_s - memory.changed_s < UNCLAIMED_S:
+        return None
+    # A healthy gateway may only be slow, and any other that has to take the router over would be as slow.
+    others = () if unaware in gateways.healthy_since_s else (*router.order, *sorted(router.eligible))
+    ready = [gateway for gateway in (expected, *others) if _is_ready(router, gateway, gateways)]
+    working = [gateway for gateway in ready if _fault(router, gateway, gateways) < Fault.NO_TRAFFIC]
+    return min(working, key=lambda one: (_fault(router, one, gateways), one in gateways.drained), default=None)
+
+
 def _choose_first(
     router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float
 ) -> tuple[str, Cause | None]:
     """Return the gateway that should have the highest priority, and the cause."""
     leader = router.order[0]
-    if stalled_hosts(router, gateways) and _has_traffic(router, gateways):
-        # If a router had to leave a broken gateway, only its return helps the hosts that have missed that.
-        has_stranded = now_s - memory.changed_s >= STRANDED_S and _may_take_over(router, memory.left, gateways)
-        return (memory.left, Cause.FAILBACK) if has_stranded else (leader, None)
     if router.requested == router.preferred and _may_take_over(router, router.preferred, gateways):
         return router.preferred, router.requested_cause
     if _is_ready(router, router.trial, gateways) and _fault(router, router.trial, gateways) <= Fault.NO_TRAFFIC:
@@ -210,10 +264,6 @@ def _is_urgent(router: RouterState, cause: Cause | None) -> bool:
     return cause is Cause.TRIAL or (cause is Cause.UNFIT and not has_only_loss)
 
 
-def _unconfirmed(router: RouterState, followers: Followers | None, since_s: float) -> frozenset[str]:
-    return followers.unconfirmed(router.merged or (router.name,), since_s) if followers else frozenset()
-
-
 def _fault(router: RouterState, gateway: str, gateways: Gateways) -> Fault:
     """Return a gateway's fault, unless it is too slight to override a drain or a request."""
     if gateway in gateways.dead:
@@ -223,7 +273,8 @@ def _fault(router: RouterState, gateway: str, gateways: Gateways) -> Fault:
 
 
 def _is_ready(router: RouterState, gateway: str, gateways: Gateways) -> bool:
-    return gateway in router.eligible and gateway in gateways.healthy_since_s and gateway not in gateways.dead
+    is_healthy = gateway in gateways.healthy_since_s and gateway not in gateways.dead
+    return is_healthy and gateway in router.eligible and gateway not in gateways.without_sb
 
 
 def _may_take_over(router: RouterState, gateway: str, gateways: Gateways) -> bool:

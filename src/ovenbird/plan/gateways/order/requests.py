@@ -51,7 +51,7 @@ def drain_moves(
                 code="last_gateway",
                 subject=node,
                 evidence=f"ovn-controller there is down or has no connection to SB; routers: {_abbreviate(stuck)}",
-                hint="see `ovenbird status` for the cause; with --force, the routers move as soon as that is repaired",
+                hint="see `ovenbird status` for the cause; --force moves the routers anyway",
             )
         single = [each.name for each in affected if each.mode == FOREIGN and each.count == 1]
         remedy = "see `ovenbird gateway list` for unhealthy gateways"

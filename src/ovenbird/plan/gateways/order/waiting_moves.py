@@ -45,7 +45,7 @@ def begin_batch(orders: Orders, held: Collection[str] = ()) -> tuple[Orders, tup
         batch += moves
     for move in batch:
         del waiting[move.router]
-    return replace(orders, waiting=waiting), tuple(batch)
+    return replace(orders, waiting=waiting, is_unwritten=orders.is_unwritten or bool(batch)), tuple(batch)
 
 
 def _is_opposed(move: Move, batch: Collection[Move]) -> bool:
@@ -85,7 +85,8 @@ def due_edits(orders: Orders) -> Iterator[Edit]:
 
 
 def after_write(orders: Orders, written: Collection[Edit], now_s: float) -> Orders:
-    """Return the orders after these edits were committed. The next decision checks what effect they had."""
+    """Return the orders after a transaction with these edits. The next decision checks what effect they had."""
+    orders = replace(orders, is_unwritten=False)
     if not written:
         return orders
     changed = {edit.gateways.uuid for edit in written}

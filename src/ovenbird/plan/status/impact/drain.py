@@ -4,7 +4,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from ovenbird.model.problems import first_few
 from ovenbird.plan.gateways.foreign.states import MODE as FOREIGN
+from ovenbird.plan.gateways.order.priorities import stalled_hosts
 from ovenbird.plan.gateways.order.requests import drain_moves
 from ovenbird.plan.gateways.values import Gateways, RouterState
 from ovenbird.plan.workloads.inventory import ExternalPort, Fault, GatewayPort, WorkloadInventory
@@ -61,7 +63,10 @@ def dependents(
     """Return the routers, ports and workloads that depend on a host. It is in the `bfd_pair` of those in `paired`."""
     moving = {move.router for move in drain_moves(host, (host,), routers, gateways, force=True)}
     here = [each for each in routers if host in (each.order[0], each.active)]
-    found = [_router(each, host, is_moving=each.name in moving) for each in here]
+    found = [_router(each, host, stalled_hosts(each, gateways), is_moving=each.name in moving) for each in here]
+    # It returns to this gateway if the other one never claims it.
+    unclaimed = (each for each in routers if each.active is None and each.missed and host in each.order[1:])
+    found += [Dependent(_kind(each), each.name, "not active anywhere yet", is_moving=True) for each in unclaimed]
     found += [
         Dependent(Kind.FOREIGN_ROUTER, each.router, _staying(host, _why_unmanaged(each, is_on=manages_foreign)))
         for each in running.gateway_ports_on(host)
@@ -88,10 +93,16 @@ def _staying(host: str, why: str) -> str:
     return f"still active on {host}, because {why}"
 
 
-def _router(router: RouterState, host: str, *, is_moving: bool) -> Dependent:
-    kind = Kind.FOREIGN_ROUTER if router.mode == FOREIGN else Kind.ROUTER
+def _kind(router: RouterState) -> Kind:
+    return Kind.FOREIGN_ROUTER if router.mode == FOREIGN else Kind.ROUTER
+
+
+def _router(router: RouterState, host: str, stalled: Collection[str], *, is_moving: bool) -> Dependent:
+    kind = _kind(router)
     if is_moving:
         return Dependent(kind, router.name, f"still moving off {host}", is_moving=True)
+    if stalled:
+        return Dependent(kind, router.name, _staying(host, f"{first_few(sorted(stalled))} cannot follow a move"))
     if router.mode == FOREIGN and router.count == 1:
         return Dependent(kind, router.name, _staying(host, "its owner has listed no other gateway"))
     return Dependent(kind, router.name, _staying(host, "no other gateway is known to be healthy"))

@@ -112,6 +112,16 @@ def loss_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
             yield warning("physnet.loss", physnet, message)
 
 
+def shared_next_hop_warnings(reports: Mapping[str, Report]) -> Iterator[StatusFinding]:
+    """Yield the next hops for which two machines answer."""
+    shared = {
+        what: (name, macs) for name, one in reports.items() for what, macs in one.facts.fitness.shared_next_hops.items()
+    }
+    for what, (gateway, macs) in sorted(shared.items()):
+        remedy = Remedy("Find the switch ports of these MAC addresses, and give one of the machines another address")
+        yield warning("gateway.shared_next_hop", gateway, f"two machines answer for the {what}: {macs}", remedy)
+
+
 def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reason]:
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"

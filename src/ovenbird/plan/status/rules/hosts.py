@@ -197,7 +197,7 @@ def sender_warnings(stalled: Mapping[str, frozenset[str]]) -> Iterator[StatusFin
             f"ovn-controller on {first_few(hosts)} cannot follow changes now, so drains, moves and failbacks of "
             f"{first_few(sorted(stalled))} wait for it"
         )
-        yield warning("host.delays_moves", hosts[0], message)
+        yield warning("host.delays_moves", hosts[0], message, Note("with --force, a drain or a move does not wait"))
 
 
 MAX_SKEW_S = 5.0

@@ -39,6 +39,7 @@ _DATABASE_SECTIONS = ("database", "northd", "controller")
 """Sections whose reasons are mere consequences while a database has no quorum."""
 _NO_QUORUM = ("database.no_quorum", "database.cut_off")
 _NO_CONSEQUENCE = (REJECTED, "database.diverged", "database.outdated")
+_TWO_GATEWAYS = "address.duplicate_gateway"
 _WITHHOLDS = "agent.withholds"
 _LAST_OF_TWO = "one central host remains, and there is no standby to take over from it"
 _BLOCKED = ("changes are blocked; gateways still fail over by BFD", TRAFFIC_CONTINUES)
@@ -78,9 +79,14 @@ class _Cause:
 
 
 def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> tuple[Diagnosis, ...]:
-    """Return the diagnoses, worst first. `addresses` maps host names to addresses."""
-    diagnoses = map(_diagnosis, _causes(snapshot, health.reasons, addresses))
-    return tuple(sorted(diagnoses, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
+    """Return the diagnoses, worst first. `addresses` maps host names to addresses.
+
+    Two active gateways come before all others: they lose packets now, whatever has caused them, and pings hide that.
+    """
+    duplicates, reasons = _split(health.reasons, lambda reason: reason.rule == _TWO_GATEWAYS)
+    first = map(_diagnosis, _grouped(dict.fromkeys(duplicates, ())))
+    diagnoses = map(_diagnosis, _causes(snapshot, reasons, addresses))
+    return (*first, *sorted(diagnoses, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
 
 
 def _causes(snapshot: Snapshot, reasons: Sequence[Reason], addresses: Mapping[str, str]) -> list[_Cause]:
