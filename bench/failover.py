@@ -1,13 +1,14 @@
-"""Benchmark: the outage when a gateway loses power, with 1, 100 and 500 routers that are all active on it.
+"""Benchmark: the outage when the gateway that has all routers of a site fails or is drained.
 
     ours  With the agents and the controller.
-    peer  Stock OVN: the same lab with the agents stopped. Both have BFD at 200 ms x 3.
+    peer  Stock OVN: the same lab with the agents stopped. Both have BFD at 200 ms x 3. It has no drain, and does not
+          fail over when an uplink is lost.
 
-The outage is the longest gap in the pings of workloads behind a sample of the routers. The two take turns.
+The outage is the longest gap in the pings from and to workloads behind a sample of the routers. The events take turns.
 
-    .venv/bin/python -m bench.failover [--routers N...] [--runs N]        (needs root)
+    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts dedicated|three...] [--runs N]        (needs root)
 
-Prints one JSON line for each size, with medians in milliseconds.
+Prints one JSON line for each site, layout and event, in milliseconds. `bench.sites` describes the sites.
 """
 
 import argparse
@@ -15,130 +16,203 @@ import json
 import os
 import statistics
 import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 
 from bench.changes_go_on import exit_on_sigterm
+from bench.host_costs import process_counters
 from bench.line import Goal, print_line
+from bench.sites import SITES, Site, port_name, upstream_of
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird_lab.drill.load.load import Load, Stream
-from ovenbird_lab.drill.load.testbed import attach, wait_attached
+from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.drill.run.baseline import Baseline
+from ovenbird_lab.lab.faults import LinkDown, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import from_yaml
 
-PER_NETWORK = 100
-"""Routers on one external network. With many more, a broadcast exceeds Open vSwitch's limit of resubmits."""
-SAMPLED = (0, 50, 99, 150, 250, 350, 499)
-"""Each external network needs a workload. Without one, OVN leaves its routers on the failed gateway of a pair."""
 READY_S = 300.0
-LAB_FILE = """
+AFTERMATH_S = 8
+"""How long traffic is watched after it has resumed, because a later recompute may interrupt it again."""
+TIMERS = """
 bfd: {min_rx_ms: 200, min_tx_ms: 200, mult: 3}
 gateways: {hold_down_s: 1, longest_hold_down_s: 1}
-nodes:
-  - {name: c1, roles: [central]}
-  - {name: g1, roles: [gateway]}
-  - {name: g2, roles: [gateway]}
-  - {name: n1, roles: [compute]}
 """
 
 
-def vlan_of(router: int) -> int:
-    """Return the VLAN of a router's external network."""
-    return 101 + router // PER_NETWORK
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Layout:
+    """The hosts of a lab."""
+
+    roles: Mapping[str, Sequence[str]]
+    measured: Sequence[str]
+    """The hosts of the workloads whose traffic is measured. They do not fail."""
+
+    def lab_file(self, site: Site) -> str:
+        """Return the file of a lab for a site."""
+        nodes = [{"name": name, "roles": roles} for name, roles in self.roles.items()]
+        return f"{TIMERS}nodes: {json.dumps(nodes)}\noutside: {json.dumps(site.outside)}"
 
 
-def lab_file(routers: int) -> str:
-    """Return the file of a lab whose upstream router has the VLANs of this many routers."""
-    outside = [{"address": f"10.{vlan}.0.1/24", "vlan": vlan} for vlan in sorted(set(map(vlan_of, range(routers))))]
-    return f"{LAB_FILE}outside: {json.dumps(outside)}"
+DEDICATED = Layout(roles={"c1": ["central"], "g1": ["gateway"], "g2": ["gateway"], "n1": ["compute"]}, measured=["n1"])
+THREE = Layout(roles=dict.fromkeys(("h1", "h2", "h3"), ("central", "gateway", "compute")), measured=["h2", "h3"])
+LAYOUTS = {"dedicated": DEDICATED, "three": THREE}
 
 
-def declare(api: Client, count: int) -> list[Stream]:
-    """Declare routers up to this number, and return the streams of the sampled ones."""
-    objects: dict[tuple[str, str], object] = {}
-    for number in range(count):
-        vlan = vlan_of(number)
-        external = {"physnet": "ext", "vlan": vlan, "cidr": f"10.{vlan}.0.0/24", "gateway": f"10.{vlan}.0.1"}
-        objects["ExternalNetwork", f"v{vlan}"] = external
-        objects["Router", f"r{number}"] = {"external": {"network": f"v{vlan}"}, "gateways": {"failback": "manual"}}
-        if number in SAMPLED:
-            objects["Network", f"n{number}"] = {"cidr": "192.168.1.0/24", "router": f"r{number}"}
-            objects["Port", f"p{number}"] = {"network": f"n{number}"}
-    text = "\n---\n".join(
-        json.dumps({"kind": kind, "name": name, "spec": one}) for (kind, name), one in objects.items()
-    )
-    api.post("/v1/apply", {"documents": [{"file": "bench", "text": text}], "dry_run": False})
-    ports = {f"p{number}": f"10.{vlan_of(number)}.0.1" for number in SAMPLED if number < count}
-    for port in ports:
-        attach(api, port, "n1")
-    wait_attached(api, list(ports), READY_S)
-    return [Stream(name=port, node="n1", workload=port, target=target) for port, target in ports.items()]
-
-
-def gather_routers(lab: Lab) -> str:
-    """Have all routers on one gateway of a healthy lab, and return it."""
-    lab.up()
+def declare(lab: Lab, site: Site, layout: Layout = DEDICATED) -> list[Stream]:
+    """Declare a site, and return an inbound and an outbound stream for each sampled router."""
     wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
     api = Client(lab.central_sockets())
+    body = {"documents": [{"file": "site", "text": site.manifest()}], "dry_run": False}
+    api.post("/v1/apply", body, timeout_s=READY_S)
+    hosts, streams = {}, []
+    for turn, router in enumerate(site.sampled):
+        server, client = port_name(router, 0), port_name(router, 1)
+        hosts[server], hosts[client] = (layout.measured[at % len(layout.measured)] for at in (turn, turn + 1))
+        streams += [
+            Stream(name=server, node=OUTSIDE_NODE, workload="", target=assigned(api, "FloatingIP", server)),
+            Stream(name=client, node=hosts[client], workload=client, target=str(upstream_of(router))),
+        ]
+    # A gateway with workloads cannot yield, so the one that fails must have some too.
+    hosts |= {port_name(0, 2): name for name in _may_fail(layout) if "compute" in layout.roles[name]}
+    for port, host in hosts.items():
+        attach(api, port, host)
+    wait_attached(api, list(hosts), READY_S)
+    return streams
 
-    def by_routers() -> list[tuple[int, str]]:
-        return sorted((len(one["carries"]), one["name"]) for one in api.get("/v1/gateways")["gateways"])
 
-    (count, other), (_, busiest) = by_routers()
-    if count:
-        api.post("/v1/gateways/drain", {"node": other, "force": True})
-        eventually_sync(lambda: by_routers()[0] == (0, other), within_s=READY_S, every_s=2)
-        api.post("/v1/gateways/undrain", {"node": other})
+def _may_fail(layout: Layout) -> list[str]:
+    return [name for name, roles in layout.roles.items() if "gateway" in roles and name not in layout.measured]
+
+
+def carried(lab: Lab) -> dict[str, int]:
+    """Return the number of routers on each gateway."""
+    return {one["name"]: len(one["carries"]) for one in Client(lab.central_sockets()).get("/v1/gateways")["gateways"]}
+
+
+def drain(lab: Lab, gateway: str) -> None:
+    """Return when the gateway has no routers."""
+    Client(lab.central_sockets()).post("/v1/gateways/drain", {"node": gateway})
+    eventually_sync(lambda: not carried(lab)[gateway], within_s=READY_S, every_s=2)
+
+
+def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
+    """Have all routers on one gateway of a healthy lab, and return it."""
+    heal(lab)
+    lab.up()
+    api = Client(lab.central_sockets())
+
+    def undrain_all() -> None:
+        for gateway in carried(lab):
+            api.post("/v1/gateways/undrain", {"node": gateway})
         wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
+
+    eventually_sync(lambda: carried(lab), within_s=READY_S, every_s=2)
+    undrain_all()
+    counts = carried(lab)
+    busiest = max(_may_fail(layout), key=counts.__getitem__)
+    if counts[busiest] < sum(counts.values()):
+        for other in counts.keys() - {busiest}:
+            drain(lab, other)
+        undrain_all()
     return busiest
 
 
-def await_traffic(lab: Lab, streams: list[Stream], seconds: int) -> None:
-    """Wait until the last stream's workload has had replies for this long."""
-    words = ["ping", "-q", f"-c{5 * seconds}", "-i0.2", "-w60", streams[-1].target]
-    lab.node("n1").workload(streams[-1].workload).run(words, timeout_s=70).checked()
+def await_rest(lab: Lab) -> None:
+    """Wait until ovn-northd and ovn-controller use less than a fifth of a core on all hosts together."""
+    daemons = [each for node in lab.nodes.values() for each in node.pids().items()]
+    pids = [process.pid for name, process in daemons if name in ("ovn-controller", "ovn-northd")]
+    readings = []
+
+    def is_at_rest() -> bool:
+        readings.append(sum(process_counters(pid)[0] for pid in pids))
+        return len(readings) > 2 and readings[-1] - readings[-3] < 0.4
+
+    eventually_sync(is_at_rest, within_s=READY_S, every_s=1)
 
 
-def outage_ms(lab: Lab, streams: list[Stream], *, is_stock: bool) -> float:
-    """Measure one power loss."""
-    active = gather_routers(lab)
-    if is_stock:
-        Baseline(lab, same_timers=True).begin()
-    with Load(lab, streams, 0, interval_ms=20) as load:
-        await_traffic(lab, streams, 2 if is_stock else 6)
-        fault_ns = time.time_ns()
-        lab.power_off(active)
-        await_traffic(lab, streams, 3)
+def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) -> int:
+    """Return the longest gap that an event causes in any stream."""
+    with Load(lab, streams, 0, interval_ms=20, responds=False) as load:
+
+        def is_flowing_since(since_ns: int) -> bool:
+            replies_ns = load.last_replies_ns()
+            return all(replies_ns.get(stream.name, 0) > since_ns for stream in streams)
+
+        await_rest(lab)
+        ready_ns = time.time_ns()
+        eventually_sync(lambda: is_flowing_since(ready_ns), within_s=60)
+        event_ns = time.time_ns()
+        event()
+        done_ns = time.time_ns() + 10**9
+        eventually_sync(lambda: is_flowing_since(done_ns), within_s=120)
+        watched_ns = time.time_ns() + AFTERMATH_S * 10**9
+        eventually_sync(lambda: is_flowing_since(watched_ns), within_s=120)
         ended_ns, records = time.time_ns(), load.stop()[0]
-    return round(max(largest(one, fault_ns, ended_ns).ms for one in records))
+    return round(max(largest(one, event_ns, ended_ns).ms for one in records))
 
 
-def print_comparison(name: str, runs: list[list[float]]) -> None:
-    """Print the medians of runs, each of which has our outage and that of stock OVN."""
-    ours, peer = map(statistics.median, zip(*runs, strict=True))
-    results = {"name": name, "unit": "ms", "ours": ours, "peer": peer, "runs": runs}
-    print_line({**results, "ours_to_peer": round(ours / peer, 2)}, Goal("ours_to_peer", "<=", 1.1))
+def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: str) -> int:
+    """Return the outage of one event."""
+    gateway = gather_routers(lab, layout)
+    if event == "stock":
+        Baseline(lab, same_timers=True).begin()
+    actions: dict[str, Callable[[], object]] = {
+        "uplink": LinkDown(lab=lab, node=gateway, interface="eth1").inject,
+        "drain": lambda: drain(lab, gateway),
+    }
+    return outage_ms(lab, streams, actions.get(event, lambda: lab.power_off(gateway)))
+
+
+def series(site: Site, layout: Layout, runs: int) -> dict[str, list[int]]:
+    """Return the outages of each event in a new lab."""
+    name, outages = f"failover{os.getpid()}", {event: list[int]() for event in ("power", "stock", "uplink", "drain")}
+    try:
+        lab = Lab.create(from_yaml(layout.lab_file(site), name=name))
+        streams = declare(lab, site, layout)
+        for event in list(outages) * runs:
+            outages[event].append(measure(lab, layout, streams, event))
+    finally:
+        remove(name)
+    return outages
+
+
+def print_series(name: str, outages: Mapping[str, list[int]], one_router_ms: float, *, is_large: bool) -> None:
+    """Print the results of a series. `one_router_ms` is the outage of a power loss at the smallest site."""
+
+    def results(event: str) -> dict[str, object]:
+        ours = statistics.median(outages[event])
+        found = {"name": f"{event}, {name}", "unit": "ms", "ours": ours, "runs": outages[event]}
+        return {**found, "to_one_router": round(ours / one_router_ms, 2)}
+
+    peer, twice = statistics.median(outages["stock"]), Goal("to_one_router", "<=", 2)
+    ratio = round(statistics.median(outages["power"]) / peer, 2)
+    # With one router, the outage is BFD's detection time, which both have in common.
+    beside_stock = Goal("ours_to_peer", "<=", 0.33 if is_large else 1.1)
+    stock = {"peer": peer, "peer_runs": outages["stock"], "ours_to_peer": ratio}
+    print_line(results("power") | stock, beside_stock, twice)
+    print_line(results("uplink"), twice)
+    print_line(results("drain") | {"longest": max(outages["drain"])}, Goal("longest", "<=", 200))
 
 
 def main() -> None:
-    """Measure each size in one lab."""
+    """Measure each site in each layout."""
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--routers", type=int, nargs="+", default=[1, 100, 500])
+    parser.add_argument("--sites", nargs="*", choices=SITES.keys() - {"one"}, default=["reference", "many"])
+    parser.add_argument("--hosts", nargs="+", choices=LAYOUTS, default=list(LAYOUTS))
     parser.add_argument("--runs", type=int, default=5)
-    options, name = parser.parse_args(), f"failover{os.getpid()}"
-    try:
-        lab = Lab.create(from_yaml(lab_file(max(options.routers)), name=name))
-        for count in sorted(options.routers):
-            gather_routers(lab)
-            streams = declare(Client(lab.central_sockets()), count)
-            runs = [[outage_ms(lab, streams, is_stock=each) for each in (False, True)] for _ in range(options.runs)]
-            print_comparison(f"failover of {count} routers", runs)
-    finally:
-        remove(name)
+    options = parser.parse_args()
+    for hosts in options.hosts:
+        found = {}
+        for site in ("one", *options.sites):
+            found[site] = series(SITES[site], LAYOUTS[hosts], options.runs)
+            one_router_ms = statistics.median(found["one"]["power"])
+            print_series(f"site {site}, {hosts} hosts", found[site], one_router_ms, is_large=site != "one")
 
 
 if __name__ == "__main__":

@@ -11,11 +11,13 @@ The two take turns. Prints one JSON line, with medians in milliseconds.
 import argparse
 import asyncio
 import os
+import statistics
 import sys
 from dataclasses import replace
 
 from bench.changes_go_on import exit_on_sigterm
-from bench.failover import LAB_FILE, READY_S, print_comparison
+from bench.failover import READY_S, TIMERS
+from bench.line import Goal, print_line
 
 from ovenbird_lab.drill.catalogue.many_routers import MANY
 from ovenbird_lab.drill.judge.judge import judge
@@ -28,9 +30,14 @@ _WITH_WRITES = next(drill for drill in MANY if drill.name == "gateway-many-route
 _INVARIANTS = tuple(name for name in _WITH_WRITES.expect.invariants if name != "no-lost-write")
 DRILL = replace(_WITH_WRITES, writes_per_s=0.0, expect=replace(_WITH_WRITES.expect, invariants=_INVARIANTS))
 ATTEMPTS = 3
-MORE_NODES = """\
+NODES = """
+nodes:
+  - {name: c1, roles: [central]}
+  - {name: g1, roles: [gateway]}
+  - {name: g2, roles: [gateway]}
   - {name: g3, roles: [gateway]}
   - {name: g4, roles: [gateway]}
+  - {name: n1, roles: [compute]}
   - {name: n2, roles: [compute]}
 """
 
@@ -54,12 +61,14 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5)
     options, name = parser.parse_args(), f"spread{os.getpid()}"
     try:
-        lab = Lab.create(from_yaml(LAB_FILE + MORE_NODES, name=name))
+        lab = Lab.create(from_yaml(TIMERS + NODES, name=name))
         wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
         runs = [[outage_ms(lab, is_stock=each) for each in (False, True)] for _ in range(options.runs)]
-        print_comparison("failover of a quarter of 100 routers", runs)
     finally:
         remove(name)
+    ours, peer = map(statistics.median, zip(*runs, strict=True))
+    results = {"name": "failover of a quarter of 100 routers", "unit": "ms", "ours": ours, "peer": peer, "runs": runs}
+    print_line({**results, "ours_to_peer": round(ours / peer, 2)}, Goal("ours_to_peer", "<=", 1.1))
 
 
 if __name__ == "__main__":

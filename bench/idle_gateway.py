@@ -12,12 +12,12 @@ import statistics
 import time
 
 from bench.changes_go_on import exit_on_sigterm
-from bench.failover import READY_S, declare, gather_routers, lab_file
+from bench.failover import DEDICATED, READY_S, declare, gather_routers
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
+from bench.sites import Site
 from tests.waiting import complete_lines, eventually_sync
 
-from ovenbird.client.client import Client
 from ovenbird.host.gateways.announcing.announcer import ANNOUNCED
 from ovenbird.host.gateways.announcing.confirmation import CONFIRMED
 from ovenbird.plan.gateway_host.announcing.confirmation import MAX_TIMED
@@ -47,8 +47,7 @@ def has_confirmed_all(lab: Lab, gateway: str) -> bool:
 
 def idle_cpu_percent(lab: Lab, routers: int) -> list[float]:
     """Return the share of a core that the agent uses with this many routers, for each run."""
-    gather_routers(lab)
-    declare(Client(lab.central_sockets()), routers)
+    declare(lab, Site(routers=routers, is_bare=True))
     gateway = gather_routers(lab)
     eventually_sync(lambda: is_idle(lab, gateway, routers), within_s=2 * READY_S, every_s=5)
     pid, shares = lab.node(gateway).daemon("agent").pid, []
@@ -67,7 +66,7 @@ def main() -> None:
     parser.add_argument("--routers", type=int, default=500)
     routers, name = parser.parse_args().routers, f"idle{os.getpid()}"
     try:
-        lab = Lab.create(from_yaml(lab_file(routers), name=name))
+        lab = Lab.create(from_yaml(DEDICATED.lab_file(Site(routers=routers)), name=name))
         peer, ours = idle_cpu_percent(lab, 1), idle_cpu_percent(lab, routers)
     finally:
         remove(name)
