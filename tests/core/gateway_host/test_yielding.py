@@ -87,6 +87,20 @@ def test_gateway_returns_at_once_when_it_has_lost_its_priority():
     assert advance(YIELDED, replace(DEAD, first_for=frozenset({"another"})), 7) == Yield()
 
 
+def test_gateway_does_not_yield_routers_that_have_moved_while_its_flows_remain():
+    moved = replace(DEAD, first_for=frozenset({"another"}))
+    assert not after(Yield(), (0, DEAD), (0.9, moved), (1, moved)).duties
+    state = advance(YIELDED, moved, 7)
+    for tick in range(50):
+        state = advance(state, moved, 7 + tick / 10)
+        assert not state.duties
+
+
+def test_gateway_that_stands_in_for_a_failed_one_has_not_lost_the_router():
+    orders = {"first": ("g1", "g2"), "stands-in": ("g3", "g1", "g2"), "moved": ("g2", "g1"), "left": ("g3",)}
+    assert yielding.first_among("g1", DEAD.heard, orders) == {"first", "stands-in"}
+
+
 def test_gateway_preempts_only_after_its_uplink_and_sb_have_worked_for_15_s():
     assert after(YIELDED, (10, REPAIRED), (24.9, REPAIRED)).duties
     assert after(YIELDED, (10, REPAIRED), (24.9, REPAIRED), (25, REPAIRED)) == Yield()

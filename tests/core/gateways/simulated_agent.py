@@ -15,7 +15,7 @@ from ovenbird.plan.gateway_host.forwarding import decision, pair, returning
 from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
 from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
-from ovenbird.plan.gateway_host.forwarding.yielding import Duty, Uplinks
+from ovenbird.plan.gateway_host.forwarding.yielding import Duty, Uplinks, first_among
 from ovenbird.plan.gateway_host.probes import ip, messages
 from ovenbird.plan.gateway_host.probes.arp import DOUBT_MISSES, Prober
 from ovenbird.plan.gateway_host.probes.loss import BURST, InboundLoss, TunnelSampler
@@ -273,7 +273,7 @@ class Agent:
         if not (uplinks.failed and chassis.serving) and self.decision.tunnels is not Tunnels.RECEIVE_ONLY:
             return uplinks
         orders = site.last_seen[self.name].orders
-        first_for = frozenset(router for router, order in orders.items() if order[0] == self.name)
+        heard = frozenset(peer for peer, session in chassis.sessions.items() if session.state != "down")
         return replace(
             uplinks,
             duties=frozenset(
@@ -281,6 +281,6 @@ class Agent:
             ),
             is_needed=site.has_workloads(self.name),
             offers={peer: message.offer for peer, message in self.messages.items()},
-            heard=frozenset(peer for peer, session in chassis.sessions.items() if session.state != "down"),
-            first_for=first_for if site.reaches_sb(self.name) else None,
+            heard=heard,
+            first_for=first_among(self.name, heard, orders) if site.reaches_sb(self.name) else None,
         )

@@ -9,7 +9,7 @@ from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
 from ovenbird.plan.gateway_host.forwarding.decision import Tunnels
-from ovenbird.plan.gateway_host.forwarding.yielding import Duty, Uplinks
+from ovenbird.plan.gateway_host.forwarding.yielding import Duty, Uplinks, first_among
 from ovenbird.process.agent_state import repair_pause
 
 POLL_S = 0.2
@@ -36,24 +36,19 @@ async def watch_uplinks(
 
 
 def _with_details(seen: Uplinks, chassis: Chassis, rows: SouthboundRows, announcer: Announcer) -> Uplinks:
-    orders = rows.managed_orders()
+    orders = {port: tuple(map(chassis.host_of, order)) for port, order in rows.managed_orders().items()}
     pinned = rows.declared_gateway_router_ports()
     ports = {(announcer.gateway_port(address), address.physnet) for address in chassis.forwarding.seen.served}
     duties = (
-        Duty(
-            port=port,
-            physnet=physnet,
-            standbys=frozenset(map(chassis.host_of, orders.get(port, ()))),
-            is_pinned=port in pinned,
-        )
+        Duty(port=port, physnet=physnet, standbys=frozenset(orders.get(port, ())), is_pinned=port in pinned)
         for port, physnet in ports
     )
-    first_for = frozenset(port for port, order in orders.items() if order[:1] == (chassis.name,))
+    heard = frozenset(session.chassis for session in chassis.bfd_sessions() if session.state in ("init", "up"))
     return replace(
         seen,
         duties=frozenset(duties),
         is_needed=bool(chassis.ports.workloads()) or repair_pause.is_active,
         bound=rows.bound_to(chassis.name),
-        heard=frozenset(session.chassis for session in chassis.bfd_sessions() if session.state in ("init", "up")),
-        first_for=first_for if rows.is_current else None,
+        heard=heard,
+        first_for=first_among(chassis.host_of(chassis.name), heard, orders) if rows.is_current else None,
     )

@@ -7,7 +7,7 @@ An uplink that passes no IP packets is *blocked*. That is weaker evidence than a
 target that replies. It therefore counts only without SB, and a blocked gateway may still take over from a dead one.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 CONTROLLER_S = 1.0
@@ -84,7 +84,7 @@ class Uplinks:
     heard: frozenset[str] = frozenset()
     """The peers whose BFD packets arrive."""
     first_for: frozenset[str] | None = None
-    """The gateway ports for which it has the highest priority; None while SB is unreachable."""
+    """The result of `first_among`; None while SB is unreachable."""
 
     @property
     def failed(self) -> frozenset[str]:
@@ -102,6 +102,10 @@ class Uplinks:
         has_gateway_router = any(duty.is_pinned and duty.physnet not in self.failed for duty in self.duties)
         return self.is_needed or has_gateway_router or any(port.is_pinned for port in self.bound)
 
+    def has_lost(self, duties: Collection[Duty]) -> bool:
+        """Return whether SB shows that a controller has given all these duties to other gateways."""
+        return self.first_for is not None and self.first_for.isdisjoint(duty.port for duty in duties)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Yield:
@@ -113,6 +117,12 @@ class Yield:
     sound_since_s: float | None = None
     recalled_s: float | None = None
     """When it returned because no other gateway could serve any longer."""
+
+
+def first_among(gateway: str, heard: frozenset[str], orders: Mapping[str, Sequence[str]]) -> frozenset[str]:
+    """Return the gateway ports for which no live gateway has a higher priority than this one."""
+    listed = ((port, order) for port, order in orders.items() if gateway in order)
+    return frozenset(port for port, order in listed if heard.isdisjoint(order[: order.index(gateway)]))
 
 
 def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) -> Yield:
@@ -134,6 +144,9 @@ def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) 
 def _may_yield(seen: Uplinks) -> bool:
     """Return whether yielding helps some router and harms nothing."""
     if not seen.movable or seen.needs_tunnels:
+        return False
+    # At a large site, the flows remain for seconds after a move. Silent tunnels would only force another recompute.
+    if seen.has_lost(seen.movable):
         return False
     if any(duty.physnet not in seen.failed for duty in seen.duties):
         return False  # a router on a working uplink would be interrupted for nothing
@@ -158,7 +171,7 @@ def _continue(before: Yield, seen: Uplinks, now_s: float, *, are_senders_current
         return replace(before, sound_since_s=None)
     # A host that has not reconnected still has the old priorities, and would send here as soon as BFD is up.
     returned = Yield() if are_senders_current else before
-    if seen.first_for.isdisjoint(duty.port for duty in before.duties):  # a controller has changed the priorities
+    if seen.has_lost(before.duties):
         return returned
     if seen.failed:
         return replace(before, sound_since_s=None)
