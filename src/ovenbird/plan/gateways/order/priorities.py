@@ -220,7 +220,7 @@ def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_
     """Return another gateway for a router that is not claimed, because its gateway has missed that change."""
     unaware = first_alive(router.order, gateways)
     expected = _choice_of(unaware, router, gateways)
-    is_claimed = router.active is not None and router.active not in gateways.dead
+    is_claimed = router.active in router.order and router.active not in gateways.dead
     if is_claimed or expected == unaware or now_s - memory.changed_s < UNCLAIMED_S:
         return None
     # A healthy gateway may only be slow, and any other that has to take the router over would be as slow.
