@@ -110,6 +110,8 @@ SITES = {
     "reference": _tenants(100),
     "many": Site(routers=500),
     "wide": Site(routers=15, networks=10, ports=300, floating_ips=25, load_balancers=10, rules=40),
+    "bare-100": Site(routers=100, is_bare=True),
+    "bare-500": Site(routers=500, is_bare=True),
 }
 
 
