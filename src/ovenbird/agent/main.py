@@ -384,7 +384,7 @@ class Agent:
         if Role.GATEWAY not in self._host.roles:
             from ovenbird.host.gateways.forwarding.planned_move import MoveRequests
 
-            self._add("handover", MoveRequests(self._host, self.chassis.forwarding, objects.client).run)
+            self._add("handover", MoveRequests(self._host, self.chassis, objects.client).run)
         given = (self._cluster, self._host, self._layout, self.chassis)
         sections = workload_section(*given, objects, self._sb_client), tunnel_section(*given)
         drift = drift_section(self._host, self._layout, self.chassis, objects, self._sb_client)

@@ -253,6 +253,17 @@ def test_old_gateway_of_a_planned_move_pauses_hands_over_and_withdraws_its_route
     assert gateway.after(0.25, served=OTHERS) == Decision(answering=OTHERS)
 
 
+@pytest.mark.parametrize("has_workloads", [False, True])
+def test_old_gateway_with_workloads_does_not_wait_for_slow_databases_once_it_is_silent(has_workloads):
+    gateway = Gateway(served=KNOWN, requests=Requests(own=7))
+    silenced = Requests(own=7, silence=frozenset({ROUTER.mac}), has_workloads=has_workloads)
+    assert gateway.after(1, requests=silenced).pause
+    assert gateway.after(0.25, requests=replace(silenced, renewals=1)).pause
+    decision = gateway.after(0.25)
+    assert (bool(decision.pause), decision.rules.suppressed) == (not has_workloads, OWN)
+    assert gateway.after(0.25, requests=replace(silenced, own=8)).pause == "planned move 8"
+
+
 def test_next_step_of_a_planned_move_keeps_the_routers_of_the_last_one_suppressed():
     gateway = Gateway(served=KNOWN, requests=Requests(own=7, silence=frozenset({ROUTER.mac})))
     assert gateway.after(0.5, requests=Requests(own=8, silence=frozenset({OTHER_ROUTER.mac}))).rules.suppressed == KNOWN

@@ -103,7 +103,7 @@ def gateway_tasks(
         "yielding": partial(watch_uplinks, chassis, gateway_health, rows, announcer),
         "recompute": Recompute(host.chassis_name, chassis, rows, announcer).run,
         "stale-megaflows": partial(purge_after_moves, chassis),
-        "handover": MoveRequests(host, forwarding, marks.client, announcer).run,
+        "handover": MoveRequests(host, chassis, marks.client, announcer).run,
         "neighbor-sharing": NeighborSharing(chassis, southbound, layout).run,
     }
     if host.uplinks:

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING
 
-from ovenbird.host.chassis.forwarding import Forwarding
+from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.cluster import Host
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.gateway_host.forwarding.planned_move import Requests
@@ -23,9 +23,9 @@ _log = logging.getLogger(__name__)
 class MoveRequests:
     """The Handover rows that concern one host. Only gateways have an `announcer`."""
 
-    def __init__(self, host: Host, forwarding: Forwarding, client: Client, announcer: Announcer | None = None) -> None:
+    def __init__(self, host: Host, chassis: Chassis, client: Client, announcer: Announcer | None = None) -> None:
         self._name = host.name
-        self._forwarding = forwarding
+        self._forwarding, self._ports = chassis.forwarding, chassis.ports
         self._client = client
         self._announcer = announcer
         self._row = ""
@@ -59,9 +59,11 @@ class MoveRequests:
                 silence = frozenset(rows[self._row]["silence"] if own else ())
                 held_before, held = held, {uuid for uuid, row in rows.items() if row["held"]}
                 renewals += any(uuid in rows for uuid in held_before - held)
-                self._forwarding.observe(
-                    requests=Requests(own=own, silence=silence, senders=senders, renewals=renewals)
+                has_workloads = bool(silence and self._ports.workloads())
+                asked = Requests(
+                    own=own, silence=silence, senders=senders, renewals=renewals, has_workloads=has_workloads
                 )
+                self._forwarding.observe(requests=asked)
                 wanted = ("held", "silent") if silence else ("held",)
                 self._due = {column for column in wanted if own and not rows[self._row][column]}
                 self._changed.set()

@@ -12,6 +12,11 @@ SUPPRESS_S = 2.5
 """If an address is still served here this long after it should have moved, announcements resume."""
 MAX_SUPPRESS_S = 10.0
 """The limit while another gateway claims the router. With many routers, the flows here take seconds to disappear."""
+LOCAL_SENDERS_S = 0.4
+"""How long an old gateway with workloads stays paused after it has stopped announcing.
+
+Their packets still leave from here, while the replies arrive at the new gateway, which may lack their connections.
+"""
 WITHDRAW_DELAY_S = 0.1
 """Delay before a suppressed address' route is withdrawn. The new gateway advertises it when it learns of that."""
 
@@ -28,6 +33,7 @@ class Requests:
     """The request for which senders are paused, so that they still use the old gateways."""
     renewals: int = 0
     """Increases whenever the controller shows that it is still carrying out the move."""
+    has_workloads: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +80,9 @@ def advance(
     # A request that arrives after the pause has ended is outdated: the routers may have stayed.
     if requests.silence != previous.silence and now_s < pause_until_s:
         suppressed_s |= {address: now_s for address in served if address.mac in requests.silence}
+    if requests.silence and requests.has_workloads:
+        is_known = (requests.own, requests.silence) == (previous.own, previous.silence)
+        pause_until_s = min(pause_until_s, before.pause_until_s if is_known else now_s + LOCAL_SENDERS_S)
     return Move(
         requests=requests,
         pause_until_s=pause_until_s,
