@@ -305,7 +305,8 @@ class SimulatedHost:
         settled.set()
         ports = {port_of(host): "simulated"}
         plugged = SimpleNamespace(workloads=lambda: ports)
-        chassis = cast("Chassis", SimpleNamespace(settled=settled, news=news, replica=None, ports=plugged))
+        parts = SimpleNamespace(settled=settled, news=news, replica=None, ports=plugged, forwarding=Forwarding())
+        chassis = cast("Chassis", parts)
         watch, objects = MarkWatch(client, host), ObjectWatch(client)
         requests = ClusterRequests(host.name, lambda: cluster, None, layout, watch, marks, news)
 
@@ -319,7 +320,7 @@ class SimulatedHost:
             SameHosts(cluster, host.name, client, layout).run(),
             Workloads(cluster, host.name, chassis, objects, layout).run(),
             next_hop_probes.WorkloadHops(chassis, objects, cluster.underlay_mtu).run(),
-            MoveRequests(host, Forwarding(), client).run(),
+            MoveRequests(host, chassis, client).run(),
         ):
             group.create_task(task)
         await self._controller.is_registered.wait()

@@ -90,6 +90,8 @@ def test_gateway_returns_at_once_when_it_has_lost_its_priority():
 def test_gateway_does_not_yield_routers_that_have_moved_while_its_flows_remain():
     moved = replace(DEAD, first_for=frozenset({"another"}))
     assert not after(Yield(), (0, DEAD), (0.9, moved), (1, moved)).duties
+    reconnecting = yielding.advance(Yield(possible_since_s=0), moved, 1, has_sb_for_s=5)
+    assert reconnecting.duties, "a sender may still have the old priorities"
     state = advance(YIELDED, moved, 7)
     for tick in range(50):
         state = advance(state, moved, 7 + tick / 10)

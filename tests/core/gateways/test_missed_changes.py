@@ -21,6 +21,7 @@ ONCE_FAILED = {
     24: "so did the peer of one",
     119: "a partition never ended",
     228: "a new controller did not ask the hosts to confirm its predecessor's change",
+    421: "the claim of a gateway that had left the group prevented the undoing of a move",
 }
 losses = pytest.mark.parametrize("loss", ["no_management", "no_sb"])
 

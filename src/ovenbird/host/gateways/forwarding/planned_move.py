@@ -31,6 +31,8 @@ class MoveRequests:
         self._row = ""
         self._due: set[str] = set()
         """The columns of `_row` that the controller waits for."""
+        self._is_silent = False
+        """Whether the request to stop announcing came during the pause, which may have ended since."""
         self._changed = asyncio.Event()
 
     async def run(self) -> None:
@@ -38,7 +40,7 @@ class MoveRequests:
         await run_together(self._watch, self._acknowledge)
 
     async def _watch(self) -> None:
-        others, suppressed, senders = set[str](), set[str](), 0
+        others, steps, senders = set[str](), set[tuple[str, str]](), 0
         held, renewals = set[str](), 0
         earlier: set[str] | None = None
         # Only a gateway acts on the pauses of other hosts.
@@ -48,8 +50,10 @@ class MoveRequests:
                 rows = replica.table("Handover")
                 earlier = set(rows) if earlier is None else earlier  # requests from before this agent started
                 before, others = others, {uuid for uuid, row in rows.items() if row["gateway"] != self._name}
-                announcing, suppressed = others - suppressed, {one for one in others if rows[one]["silent"]}
-                if self._announcer is not None and (before - others or announcing & suppressed):
+                # An old gateway with workloads may resume before its confirmation arrives, so the request counts too.
+                known = steps
+                steps = {(one, step) for one in others for step in ("silence", "silent") if rows[one][step]}
+                if self._announcer is not None and (before - others or steps - known):
                     senders = 0
                     self._announcer.repeat()
                 for uuid in others - before:  # a paused gateway may have workloads too
@@ -63,7 +67,8 @@ class MoveRequests:
                 asked = Requests(
                     own=own, silence=silence, senders=senders, renewals=renewals, has_workloads=has_workloads
                 )
-                self._forwarding.observe(requests=asked)
+                decision = self._forwarding.observe(requests=asked)
+                self._is_silent = bool(silence) and (self._is_silent or decision.has_answered_move)
                 wanted = ("held", "silent") if silence else ("held",)
                 self._due = {column for column in wanted if own and not rows[self._row][column]}
                 self._changed.set()
@@ -71,7 +76,7 @@ class MoveRequests:
     async def _acknowledge(self) -> None:
         while True:
             await self._changed.wait()
-            await self._forwarding.until(lambda decision: decision.has_answered_move)
+            await self._forwarding.until(lambda decision: decision.has_answered_move or self._is_silent)
             self._changed.clear()
             row, columns, self._due = self._row, self._due, set()
             if columns:

@@ -127,12 +127,14 @@ def first_among(gateway: str, heard: frozenset[str], orders: Mapping[str, Sequen
 
 def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) -> Yield:
     """Return the state after these observations. `has_sb_for_s` is how long SB has been reachable, if it is."""
+    are_senders_current = has_sb_for_s >= RECONNECT_S
     if before.duties:
-        return _continue(before, seen, now_s, are_senders_current=has_sb_for_s >= RECONNECT_S)
+        return _continue(before, seen, now_s, are_senders_current=are_senders_current)
     was_recalled = before.recalled_s is not None and now_s - before.recalled_s < BLOCKED_AGAIN_S
     if was_recalled or seen.first_for is not None:
         seen = replace(seen, blocked=frozenset())
-    if not _may_yield(seen):
+    # At a large site, the flows remain for seconds after a move. Silent tunnels would only force another recompute.
+    if not _may_yield(seen) or (are_senders_current and seen.has_lost(seen.movable)):
         return Yield(recalled_s=before.recalled_s)
     # The time counts from the consent, because gateways do not notice the end of a shared outage together.
     since_s = now_s if before.possible_since_s is None else before.possible_since_s
@@ -144,9 +146,6 @@ def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) 
 def _may_yield(seen: Uplinks) -> bool:
     """Return whether yielding helps some router and harms nothing."""
     if not seen.movable or seen.needs_tunnels:
-        return False
-    # At a large site, the flows remain for seconds after a move. Silent tunnels would only force another recompute.
-    if seen.has_lost(seen.movable):
         return False
     if any(duty.physnet not in seen.failed for duty in seen.duties):
         return False  # a router on a working uplink would be interrupted for nothing
