@@ -100,25 +100,24 @@ def drain(lab: Lab, gateway: str) -> None:
     eventually_sync(lambda: not carried(lab)[gateway], within_s=READY_S, every_s=2)
 
 
+def undrain(lab: Lab, gateway: str) -> None:
+    """Return a gateway to service."""
+    Client(lab.central_sockets()).post("/v1/gateways/undrain", {"node": gateway})
+
+
 def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
     """Have all routers on one gateway of a healthy lab, and return it."""
     heal(lab)
     lab.up()
-    api = Client(lab.central_sockets())
-
-    def undrain_all() -> None:
-        for gateway in carried(lab):
-            api.post("/v1/gateways/undrain", {"node": gateway})
-        wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
-
-    eventually_sync(lambda: carried(lab), within_s=READY_S, every_s=2)
-    undrain_all()
+    wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
     counts = carried(lab)
     busiest = max(_may_fail(layout), key=counts.__getitem__)
     if counts[busiest] < sum(counts.values()):
         for other in counts.keys() - {busiest}:
             drain(lab, other)
-        undrain_all()
+        for other in counts.keys() - {busiest}:
+            undrain(lab, other)
+        wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
     return busiest
 
 
@@ -165,7 +164,10 @@ def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: str) -> 
         "uplink": LinkDown(lab=lab, node=gateway, interface="eth1").inject,
         "drain": lambda: drain(lab, gateway),
     }
-    return outage_ms(lab, streams, actions.get(event, lambda: lab.power_off(gateway)))
+    found_ms = outage_ms(lab, streams, actions.get(event, lambda: lab.power_off(gateway)))
+    if event == "drain":
+        undrain(lab, gateway)
+    return found_ms
 
 
 def series(site: Site, layout: Layout, runs: int) -> dict[str, list[int]]:
