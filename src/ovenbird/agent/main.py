@@ -24,12 +24,6 @@ from ovenbird.agent.identity import check_address, require_tls
 from ovenbird.agent.migration import migrate
 from ovenbird.agent.status.hung_peers import HungPeers
 from ovenbird.agent.tasks.ipsec import IpsecTask
-from ovenbird.central.active_backup.management import watch_management
-from ovenbird.central.active_backup.tier import ActiveBackupTier
-from ovenbird.central.backups.backups import Backups
-from ovenbird.central.backups.export import export_backups
-from ovenbird.central.conversion import convert, needs_conversion
-from ovenbird.central.raft.tier import CentralTier
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.central.tier import Tier
 from ovenbird.host.chassis.chassis import Chassis
@@ -47,6 +41,12 @@ from ovenbird.process.daemons import cpu_priority
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.system.addresses import is_local
 from ovenbird.process.task_supervisor import supervise_task
+lazy from ovenbird.central.active_backup.management import watch_management
+lazy from ovenbird.central.active_backup.tier import ActiveBackupTier
+lazy from ovenbird.central.backups.backups import Backups
+lazy from ovenbird.central.backups.export import export_backups
+lazy from ovenbird.central.conversion import convert, needs_conversion
+lazy from ovenbird.central.raft.tier import CentralTier
 
 if TYPE_CHECKING:
     from ovenbird.agent.access.certificates import CertificateRenewer
@@ -146,9 +146,7 @@ class Agent:
         async with client, self._sb_client if chassis is not None else nullcontext():
             try:
                 # Run the slow imports while the daemons start, not before.
-                await asyncio.to_thread(
-                    _import_slow_modules, central=self._host.is_central, encrypted=bool(self._cluster.tls)
-                )
+                await asyncio.to_thread(_import_slow_modules, self._host, encrypted=bool(self._cluster.tls))
                 if self._host.bgp is None and (self._layout.bird_run / "bird.pid").exists():
                     await self._stop_bird()
                 self._add_reporting(client)
@@ -232,7 +230,8 @@ class Agent:
         if self._cluster.declared and self._cluster.tls:
             self._add("port-filter", tier.port_filter.run)
         tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
-        if isinstance(tier, ActiveBackupTier):
+        if self._cluster.is_active_backup:
+            assert isinstance(tier, ActiveBackupTier)
             tasks["pacemaker"] = partial(self._set_up_pacemaker, tier)
             if self._cluster.has_second_corosync_link:
                 tasks["management-network"] = partial(watch_management, self._cluster, self._host, tier.succession)
@@ -304,7 +303,7 @@ class Agent:
         from ovenbird.agent.status.facts import gather_facts
         from ovenbird.agent.status.repairs import collector
         from ovenbird.agent.status.reporter import REPORTER, Reporter
-        from ovenbird.agent.tasks.chassis import health_section
+        from ovenbird.agent.tasks.health import health_section
         from ovenbird.agent.tasks.requests import ClusterRequests
         from ovenbird.host.workloads.declared_port import ObjectWatch
         from ovenbird.host.workloads.requests import MarkWatch
@@ -474,16 +473,17 @@ class Agent:
         _log.info(AGENT_STOPPED)
 
 
-def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
-    names = [
-        "ovenbird.agent.status.facts",
-        "ovenbird.agent.status.reporter",
-        "ovenbird.host.chassis.southbound.neighbors",
-    ]
-    names.append("ovenbird.agent.tasks.chassis")
-    if encrypted:
-        names.append("ovenbird.agent.access.certificates")
-    if central:
-        names.append("ovenbird.controller.service")
-    for name in names:
-        importlib.import_module(name)
+def _import_slow_modules(host: Host, *, encrypted: bool) -> None:
+    """Import only what the host's roles need, because code is most of an agent's memory."""
+    is_needed = {
+        "agent.status.facts": True,
+        "agent.status.reporter": True,
+        "agent.tasks.health": True,
+        "host.chassis.southbound.neighbors": host.is_chassis,
+        "agent.tasks.chassis": host.is_chassis,
+        "agent.tasks.gateways": Role.GATEWAY in host.roles,
+        "agent.access.certificates": encrypted,
+        "controller.service": host.is_central,
+    }
+    for name in filter(is_needed.get, is_needed):
+        importlib.import_module(f"ovenbird.{name}")

@@ -11,17 +11,13 @@ import logging
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 
-from ovenbird.central.active_backup.tier import forget_terms, guard_spec
 from ovenbird.central.databases.archives import archive_name
 from ovenbird.central.databases.frames import is_clustered
 from ovenbird.central.databases.server import COPY_S, ensure_compacted, server_spec, standalone_copy
-from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
-from ovenbird.pacemaker import host as pacemaker
-from ovenbird.pacemaker.cib import clear
 from ovenbird.plan.operations.conversion import RAFT, with_model
 from ovenbird.plan.pacemaker.record import Term
 from ovenbird.process.atomic_file import move_into_place, rename, write_atomically
@@ -30,6 +26,10 @@ from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.keys import tls_of
+lazy from ovenbird.central.active_backup.tier import forget_terms, guard_spec
+lazy from ovenbird.central.raft.member import Member
+lazy from ovenbird.pacemaker import host as pacemaker
+lazy from ovenbird.pacemaker.cib import clear
 
 MODEL_CHANGED = "database.model_changed"
 MODEL_LEFT = "database.model_left"

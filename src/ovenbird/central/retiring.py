@@ -5,19 +5,19 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.central.active_backup.server import standby_spec
-from ovenbird.central.active_backup.tier import forget_terms, guard_spec
-from ovenbird.central.databases.archives import read_position, request_examination
-from ovenbird.central.databases.northd import northd_spec
-from ovenbird.central.databases.server import server_spec
-from ovenbird.central.raft.member import Member
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.pacemaker import host as pacemaker
 from ovenbird.process.atomic_file import rename
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
+lazy from ovenbird.central.active_backup.server import standby_spec
+lazy from ovenbird.central.active_backup.tier import forget_terms, guard_spec
+lazy from ovenbird.central.databases.archives import read_position, request_examination
+lazy from ovenbird.central.databases.northd import northd_spec
+lazy from ovenbird.central.databases.server import server_spec
+lazy from ovenbird.central.raft.member import Member
+lazy from ovenbird.pacemaker import host as pacemaker
 
 
 def database_files(layout: Layout) -> list[Path]:

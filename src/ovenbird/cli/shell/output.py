@@ -5,13 +5,13 @@ read only one stream. All human-readable output passes through `emit` or `say`, 
 module must never import yaml or rich at the top level, because `ovenbird --help` imports it.
 """
 
-import json
 import re
-import shutil
 import sys
-import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
+lazy import json
+lazy import shutil
+lazy import textwrap
 lazy import traceback
 
 import click
