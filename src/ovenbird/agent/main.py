@@ -26,11 +26,6 @@ from ovenbird.agent.status.hung_peers import HungPeers
 from ovenbird.agent.tasks.ipsec import IpsecTask
 from ovenbird.central.retiring import database_files, retirement_tasks
 from ovenbird.central.tier import Tier
-from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.firewall.packet_filter import keep_packet_filter
-from ovenbird.host.chassis.ovn_controller.pause import apply_pauses
-from ovenbird.host.chassis.southbound.source import Southbound
-from ovenbird.host.tunnels.userspace_routes import keep_tunnel_neighbors
 from ovenbird.model.cluster import Cluster, Database, Host, Role, Timers
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
@@ -47,6 +42,11 @@ lazy from ovenbird.central.backups.backups import Backups
 lazy from ovenbird.central.backups.export import export_backups
 lazy from ovenbird.central.conversion import convert, needs_conversion
 lazy from ovenbird.central.raft.tier import CentralTier
+lazy from ovenbird.host.chassis.chassis import Chassis
+lazy from ovenbird.host.chassis.firewall.packet_filter import keep_packet_filter
+lazy from ovenbird.host.chassis.ovn_controller.pause import apply_pauses
+lazy from ovenbird.host.chassis.southbound.source import Southbound
+lazy from ovenbird.host.tunnels.userspace_routes import keep_tunnel_neighbors
 
 if TYPE_CHECKING:
     from ovenbird.agent.access.certificates import CertificateRenewer

@@ -8,7 +8,6 @@ from pathlib import Path
 from ovenbird.agent.identity import has_address
 from ovenbird.central.databases.firewall import open_ports
 from ovenbird.central.retiring import abandon_databases, own_members, retirement_tasks
-from ovenbird.host.chassis.withdrawal import revert_pending_moves, withdraw
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.membership import Answer
@@ -22,6 +21,7 @@ from ovenbird.process.system.cluster_uuid import read_cluster_uuid
 from ovenbird.process.system.keys import tls_of
 from ovenbird.process.tasks import first_of
 lazy from ovenbird.host.bgp.bird import stop_leftover
+lazy from ovenbird.host.chassis.withdrawal import revert_pending_moves, withdraw
 lazy from ovenbird.host.ipsec.tunnels import remove_ipsec
 
 HOST_LEFT = "host.left"

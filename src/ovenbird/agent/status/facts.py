@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING
 
 from ovenbird import __version__
 from ovenbird.central.tier import DatabaseServer, Tier
-from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.southbound.source import Southbound
 from ovenbird.host.switch.database import is_offloaded
 from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import NOT_KNOWN
@@ -36,6 +34,8 @@ from ovenbird.process.daemons.hang_detector import liveness_of
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird.process.system.packages import are_half_upgraded
+lazy from ovenbird.host.chassis.chassis import Chassis
+lazy from ovenbird.host.chassis.southbound.source import Southbound
 lazy from ovenbird.host.gateways.announcing.confirmation import NextHopConfirmation
 lazy from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
 lazy from ovenbird.host.gateways.probes.cpu_pressure import CpuPressureMonitor

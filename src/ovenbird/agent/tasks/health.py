@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from ovenbird.agent.sections import Section
-from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.bonds import Bonds
 from ovenbird.host.switch.database import view_of
 from ovenbird.host.switch.link import linux_bond_members, possible_uplinks, watch_links
@@ -22,6 +21,7 @@ from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
 from ovenbird.process.task_health import task_health
 lazy from ovenbird.central.backups.backups import Backups
 lazy from ovenbird.central.backups.export import backup_report, export_findings
+lazy from ovenbird.host.chassis.chassis import Chassis
 lazy from ovenbird.host.chassis.checks import SwitchChecks
 lazy from ovenbird.host.workloads.upstream import UpstreamProber
 

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.model.cluster import Cluster, Host, IpsecStage
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
+lazy from ovenbird.host.chassis.chassis import Chassis
 lazy from ovenbird.host.ipsec.tunnels import EncryptedTunnels
 
 

@@ -9,8 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.workloads.connectivity import EchoSender
 from ovenbird.host.workloads.requests import FlowCounter, MarkWatch, RequestHandler
 from ovenbird.install.firewall import check_host
 from ovenbird.model.cluster import Cluster
@@ -39,7 +37,9 @@ from ovenbird.process.system.endpoint import endpoint_problem
 from ovenbird.process.system.keys import local_secrets
 from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 from ovenbird.process.tasks import in_detached_thread
+lazy from ovenbird.host.chassis.chassis import Chassis
 lazy from ovenbird.host.ipsec import checks
+lazy from ovenbird.host.workloads.connectivity import EchoSender
 lazy from ovenbird.pki.certificate_renewal import post_to_central
 
 _log = logging.getLogger(__name__)

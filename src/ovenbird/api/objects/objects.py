@@ -1,9 +1,9 @@
 """Parses declared objects from requests, and renders them as JSON."""
 
-import difflib
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
+lazy import difflib
 
 from ovenbird.api.gateways.schemas import ConnectionReplication, GatewayPort
 from ovenbird.api.http.boundary import NOT_FOUND, JsonResponse

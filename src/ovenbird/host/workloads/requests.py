@@ -6,14 +6,14 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from typing import Protocol
 
-from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.records.marks import agent_conditions, all_marks
 from ovenbird.model.records.requests import FlowCountReport, FlowCountRequest, HostRequest, read_request
 from ovenbird.ovsdb import Client, Replica
+lazy from ovenbird.host.chassis.chassis import Chassis
+lazy from ovenbird.host.wire.openflow import Connection
 
 TABLES = {"Cluster": ("marks",), "Record": ("key", "value"), "Request": ("key", "value")}
 

@@ -3,11 +3,11 @@
 This code runs only on invalid input, so it may be slow. Pydantic's own wording must never reach the user.
 """
 
-import difflib
 import re
 import unicodedata
 from collections.abc import Iterable, Mapping
 from typing import Any
+lazy import difflib
 
 from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails

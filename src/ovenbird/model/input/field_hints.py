@@ -4,10 +4,10 @@ Users copy hints, so a suggestion is validated before it is made, and a value is
 field. Where a similar field has another meaning, the hint says so instead.
 """
 
-import difflib
 import re
 from fractions import Fraction
 from typing import Any
+lazy import difflib
 
 from pydantic import BaseModel, ValidationError
 
