@@ -132,7 +132,7 @@ class SouthboundRows:
 
     @property
     def identity(self) -> str:
-        """The UUID of SB_Global, which changes when SB is created anew."""
+        """The UUID of SB_Global, which changes when SB is recreated."""
         return next(iter(self._replica.table("SB_Global")), "") if self._replica is not None else ""
 
     def managed_orders(self) -> dict[str, tuple[str, ...]]:

@@ -124,13 +124,13 @@ def ranks_of(gateway: str, orders: Orders, ports: Mapping[Announcement, str], he
             above[address] = frozenset(order[: order.index(gateway)])
     granted: dict[str, frozenset[Announcement] | None] = dict.fromkeys(heard)
     overruled = {}
-    for peer, told in heard.items():
+    for peer, received in heard.items():
         with suppress(ValueError, IndexError):  # it does not say
-            mask = int(told.mask, 16)
+            mask = int(received.mask, 16)
             granted[peer] = frozenset(address for address in above if mask & _bit(ports[address]))
-            if told.pages:
+            if received.pages:
                 disputed = {ports[address] for address in above if peer not in above[address]}
-                lost = disputed.difference(_in_pages(disputed, told.pages))
+                lost = disputed.difference(_in_pages(disputed, received.pages))
                 overruled[peer] = frozenset(address for address in above if ports[address] in lost)
     return Ranks(above=above, granted=granted, overruled=overruled)
 
