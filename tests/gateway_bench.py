@@ -16,6 +16,8 @@ from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.objects.rows import row_uuid
 
 FOLLOW_S = 0.2
+AHEAD = 1000
+"""An nb_cfg that confirms every change of a test."""
 HEALTHY: dict[str, Any] = {
     "controller": "connected",
     "held": False,
@@ -50,10 +52,11 @@ class Chassis:
         return self
 
     async def _follow(self) -> None:
-        """Keep changing the nb_cfg of the chassis, which shows that they follow SB. It stays below any that NB has."""
-        for nb_cfg in itertools.cycle((2, 1)):
+        """Keep changing the nb_cfg of the chassis, which shows that they follow SB. It stays on its side of NB's."""
+        for old, new in itertools.cycle(((0, 1), (1, 0))):
             txn = Transaction("as ovn-controller")
-            txn.update("Chassis_Private", {"nb_cfg": nb_cfg}, where=[("nb_cfg", "==", 3 - nb_cfg)])
+            for base in (1, AHEAD):
+                txn.update("Chassis_Private", {"nb_cfg": base + new}, where=[("nb_cfg", "==", base + old)])
             with contextlib.suppress(OvsdbError):
                 await self._sb.transact(txn, timeout_s=5)
             await asyncio.sleep(FOLLOW_S)

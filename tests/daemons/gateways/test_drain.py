@@ -21,7 +21,7 @@ from tests.daemons.gateways.drain_support import (  # noqa: F401
     say,
     service,
 )
-from tests.gateway_bench import Chassis
+from tests.gateway_bench import AHEAD, Chassis
 from tests.waiting import eventually
 
 from ovenbird.controller.gateways import planned_move
@@ -272,7 +272,7 @@ async def active_routers(
         await chassis.register("g1", "g2")
         await chassis.report("g1", "g2")
         await begin_nb(service)
-        await chassis.confirm("g2", 1000)
+        await chassis.confirm("g2", AHEAD)
         await declare(service, **dict.fromkeys(names, "{failback: manual}"))
         at = {name: order(service, name)[0] for name in names}
         for name in names:
