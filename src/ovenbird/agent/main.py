@@ -266,12 +266,12 @@ class Agent:
         self._add("vswitchd", chassis.run_vswitchd)
         self._add("addresses", chassis.run_addresses)
         self._add("ovn-controller", chassis.run_controller)
-        self._add("packet-filter", lambda: keep_packet_filter(self._host, self._layout, chassis))
-        self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
+        self._add("packet-filter", partial(keep_packet_filter, self._host, self._layout, chassis))
+        self._add("tunnel-neighbors", partial(keep_tunnel_neighbors, chassis))
         self._add("forwarding", chassis.forwarding.run)
         self._add(
             "controller-pause",
-            lambda: apply_pauses(chassis.forwarding, chassis.controller_spec, chassis.assumptions.off),
+            partial(apply_pauses, chassis.forwarding, chassis.controller_spec, chassis.assumptions.off),
         )
         self.southbound = Southbound(self._cluster, self._host, self._layout, chassis, shared=self._sb_client)
         self._add("southbound", self.southbound.run)
