@@ -182,7 +182,7 @@ class GatewayHistory:
             await asyncio.sleep(min(WRITE_DELAY_S, max(0.0, WRITE_DELAY_S - youngest_s)))
         if self._unwritten[: len(changes)] != changes:
             return []  # another controller is active, or was in the meantime
-        transient = self._transient_changes()
+        transient = transient_changes(self._unwritten, self._has_stayed_active)
         found, latest = [], {change.router: change.after for change in self._unwritten}
         for change in (change for change in changes if change not in transient):
             fault = self._planner.between(change.before, change.after) if change in unplanned else None
@@ -192,29 +192,10 @@ class GatewayHistory:
         self._unwritten = [*found, *(change for change in self._unwritten[len(changes) :] if change not in transient)]
         return found
 
-    def _transient_changes(self) -> list[GatewayChangeRecord]:
-        """Return short-lived claims, each with the change back to the gateway that stayed active throughout.
-
-        When a gateway is isolated or recovers, its BFD sessions change one at a time, so it briefly claims the routers
-        of peers that it cannot see. Two cases are real changes and are not returned: the original gateway was unhealthy
-        in the meantime, or the two gateways are partitioned.
-        """
-        last: dict[str, GatewayChangeRecord] = {}
-        found = []
-        for change in self._unwritten:
-            before = last.get(change.router)
-            if (
-                before is not None
-                and before.cause == Cause.FAILOVER.value
-                and change.cause in (Cause.FAILOVER.value, PREEMPTED)
-                and (before.before, before.after) == (change.after, change.before)
-                and change.at_ms - before.at_ms <= 1000 * WRITE_DELAY_S
-                and self._planner.between(before.before, before.after) is None
-                and self._was_healthy(before.before, before.at_ms)
-            ):
-                found += [before, change]
-            last[change.router] = change
-        return found
+    def _has_stayed_active(self, change: GatewayChangeRecord) -> bool:
+        """Return whether the former gateway of a change has been healthy since, and is not partitioned from the new."""
+        is_connected = self._planner.between(change.before, change.after) is None
+        return is_connected and self._was_healthy(change.before, change.at_ms)
 
     def _was_healthy(self, gateway: str, since_ms: int) -> bool:
         """Return whether a gateway has been healthy since before `since_ms`."""
@@ -253,6 +234,32 @@ class GatewayHistory:
             pinned = self._view.pinned
             for change in new:
                 self._events.emit(GATEWAY_CHANGED, **change.to_json(pinned=change.router in pinned))
+
+
+def transient_changes(
+    changes: Sequence[GatewayChangeRecord], has_stayed_active: Callable[[GatewayChangeRecord], bool]
+) -> list[GatewayChangeRecord]:
+    """Return short-lived claims, each with the change back to the gateway that stayed active throughout.
+
+    When a gateway is isolated or recovers, its BFD sessions change one at a time, so it briefly claims the routers of
+    peers that it cannot see.
+    """
+    last: dict[str, GatewayChangeRecord] = {}
+    found = []
+    for change in changes:
+        before = last.pop(change.router, None)
+        if (
+            before is not None
+            and before.cause == Cause.FAILOVER.value
+            and change.cause in (Cause.FAILOVER.value, PREEMPTED)
+            and (before.before, before.after) == (change.after, change.before)
+            and change.at_ms - before.at_ms <= 1000 * WRITE_DELAY_S
+            and has_stayed_active(before)
+        ):
+            found += [before, change]
+        else:
+            last[change.router] = change
+    return found
 
 
 def change_events(changes: Sequence[GatewayChangeRecord], host: str) -> list[EventRecord]:
