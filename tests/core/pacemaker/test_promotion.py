@@ -6,7 +6,7 @@ import pytest
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.plan.databases.lineage import MAX_SPANS, Order, compare, read_lineage
-from ovenbird.plan.databases.terms import Confirmation, Copy, NbPosition, StoredTerm, fork
+from ovenbird.plan.databases.terms import Confirmation, Copy, NbPosition, StoredTerm, fork, has_only_unconfirmed
 from ovenbird.plan.pacemaker.promotion import (
     Archive,
     Bar,
@@ -158,6 +158,25 @@ def test_term_at_which_an_archive_and_its_cluster_parted(archived, active, parte
 
     found = fork(terms(archived), terms(active))
     assert (found.id if found else "") == parted
+
+
+@pytest.mark.parametrize(
+    ("standbys", "later", "is_no_loss"),
+    [
+        ({"h2": 10}, {}, True),
+        ({}, {}, False),
+        ({"h3": 10}, {}, False),
+        ({"h2": 25}, {}, False),
+        ({"h2": 10}, {"number": 7}, False),
+        ({"h2": 10}, {"host": "h1"}, False),
+    ],
+    ids=["in-flight", "delisted", "another-standby", "listed-again-later", "forced", "reverted-active"],
+)
+def test_changes_that_waited_for_the_successor_were_not_acknowledged(standbys, later, is_no_loss):
+    last = StoredTerm(id="a", number=5, host="h1", first=9, standbys=standbys)
+    following = replace(StoredTerm(id="b", number=6, host="h2", first=20), **later)
+    assert has_only_unconfirmed([last], [replace(last, standbys={"h2": 10}), following]) is is_no_loss
+    assert not has_only_unconfirmed([last], [replace(last, id="other"), following])
 
 
 def test_new_databases_have_no_active_host():

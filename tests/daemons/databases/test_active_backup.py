@@ -249,6 +249,20 @@ async def test_host_whose_snapshot_is_from_before_its_first_sync_does_not_resume
     assert second.score() is None
 
 
+async def test_lineage_is_published_again_after_the_ocf_agent_has_overwritten_it(hosts: list[Machine]) -> None:
+    """The other host waits for it before it takes the databases back."""
+    first, second = hosts
+    await second.start()
+
+    async def has_lineage() -> bool:
+        return (await first.peers.standings()).get("h2", ReplicaStatus(term=Term())).lineage is not None
+
+    await eventually(lambda: "h2" in second._room.scores, within_s=10)
+    await eventually(has_lineage, within_s=10)
+    await second.peers.publish(ReplicaStatus(term=Term()))
+    await eventually(has_lineage, within_s=2)
+
+
 async def test_old_active_keeps_its_data_if_it_learns_of_a_later_term_while_no_host_is_active(
     hosts: list[Machine], caplog
 ) -> None:

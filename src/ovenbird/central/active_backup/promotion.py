@@ -90,6 +90,8 @@ class Promotion:
         self.better_connected = ""
         self._is_lost = False
         """Whether Pacemaker lacks what this host has published."""
+        self._standing: ReplicaStatus | None = None
+        """What the other hosts see of this one. The OCF agent overwrites it when it promotes or demotes."""
         self._is_archived = False
         """Whether the replicas are unchanged since they were archived."""
         self._archive_error: str | None = None
@@ -225,7 +227,7 @@ class Promotion:
             if self._copies.clients[Database.NB].connected:
                 self._nb_position = await self._copies.nb_position()
         copy, others = self._copies.copy, await self._peers.standings()
-        others.pop(self._host, None)
+        self._standing = others.pop(self._host, None)
         has_left = bool(is_active and copy and copy.term and copy.term.standbys.keys() - others.keys())
         return PromotionState(
             host=self._host,
@@ -308,7 +310,7 @@ class Promotion:
         try:
             if last is None:
                 await self._peers.publish_received(self._received)
-            if last is None or last.status != step.status:
+            if last is None or step.status != last.status or step.status != self._standing:
                 await self._peers.publish(step.status)
             if last is None or last.score != step.score:
                 await self._peers.set_score(step.score)

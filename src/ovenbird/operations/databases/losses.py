@@ -30,12 +30,13 @@ from ovenbird.model.records.losses import CHANGES_LOST, Loss, LostChanges
 from ovenbird.operations.databases.losses_search import Question
 from ovenbird.ovsdb import Client, OvsdbError, PermissionDenied, Transaction, WaitFailed
 from ovenbird.plan.databases.lineage import first_difference, merged, read_lineage
-from ovenbird.plan.databases.terms import TERMS, StoredTerm, fork, is_forgotten, read_copy
+from ovenbird.plan.databases.terms import TERMS, StoredTerm, fork, has_only_unconfirmed, is_forgotten, read_copy
 from ovenbird.plan.raft.peer_reports import Reports, recovered_at
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.system.keys import tls_of, tls_options
 
 EXAMINATION_DELAYED = "database.examination_delayed"
+UNACKNOWLEDGED = "changes.unacknowledged"
 CHECK_INTERVAL_S = 2.0
 EXAMINE_S = 600.0
 MAX_LOGGED = 1000
@@ -109,7 +110,11 @@ class Losses:
         if not is_clustered(Path(record.archive)):
             terms = await self._terms()
             is_disposable = record.is_disposable and not is_forgotten(record.terms, terms)
-            return replace(record, lost=await self._unreplicated_changes(record, terms), is_disposable=is_disposable)
+            lost = await self._unreplicated_changes(record, terms)
+            if lost.count and record.database is Database.OVENBIRD and has_only_unconfirmed(record.terms, terms):
+                _log.warning(UNACKNOWLEDGED, extra={"archive": record.archive, "changes": lost.count})
+                return replace(record, lost=LostChanges(), is_disposable=False)
+            return replace(record, lost=lost, is_disposable=is_disposable)
         if record.position.diverged_at:  # first, because the hosts' reports may depend on it
             with self._retried(record):
                 await self._resynchronize(record, was_read=False)

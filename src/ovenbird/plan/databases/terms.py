@@ -173,3 +173,16 @@ def fork(archived: Sequence[StoredTerm], active: Sequence[StoredTerm]) -> Stored
         return None
     later = (term for term in (*archived, *active) if term.number > last_shared)
     return min(later, key=lambda term: (term.nb.beat, term.first), default=None)
+
+
+def has_only_unconfirmed(archived: Sequence[StoredTerm], active: Sequence[StoredTerm]) -> bool:
+    """Whether the changes that an archived copy has beyond its cluster were still waiting for their confirmation.
+
+    That is so if the standby for which they waited has taken over. A forced promotion skips a number.
+    """
+    if not archived or archived[-1].id not in {term.id for term in active}:
+        return False
+    last = archived[-1]
+    return any(
+        term.number == last.number + 1 and last.standbys.get(term.host, term.first) < term.first for term in active
+    )

@@ -21,10 +21,8 @@ MOVED_MS = 6000.0
 """Pacemaker runs four steps in sequence. This takes one second on real hosts and several times that in a busy lab."""
 LOST_MS = 9000.0
 """Corosync's token timeout of 1.5 s, 1.8 s for consensus, and then the same steps as for a planned switchover."""
-_MAY_LOSE = tuple(name for name in CONTROL_PLANE if name != "no-lost-write")
-"""Writes that were not yet replicated are lost with the active host."""
 _MOVED = Expect(write_outage_ms=MOVED_MS, streams={"nb": MOVED_MS}, failovers=("nb",), invariants=CONTROL_PLANE)
-_LOST = replace(_MOVED, write_outage_ms=LOST_MS, streams={"nb": LOST_MS}, invariants=_MAY_LOSE)
+_LOST = replace(_MOVED, write_outage_ms=LOST_MS, streams={"nb": LOST_MS})
 _pacemaker = partial(Drill, needs=Needs(centrals=2, computes=2, active_backup=True), announced=PEER_LOST)
 
 PACEMAKER: tuple[Drill, ...] = (
