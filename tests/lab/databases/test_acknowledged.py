@@ -11,6 +11,7 @@ from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
+from ovenbird.operations.databases.losses import UNACKNOWLEDGED
 from ovenbird_lab.lab.faults import DatabaseDamage, DiskFull, Kill, Partition, PowerOff, Rate, Stop
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
@@ -104,6 +105,28 @@ def test_failover_keeps_a_revocation_and_lists_the_row_that_another_system_has_l
     (loss,) = eventually_sync(lambda: losses(standby), within_s=60, every_s=1)
     assert "nb has lost 1 acknowledged change: created Logical_Switch unreplicated" in loss["summary"]
     assert "anna" not in standby.run(["ovenbird", "access", "list"]).checked().stdout
+
+
+def test_change_that_was_still_waiting_for_the_standby_is_no_loss(lab: Lab) -> None:
+    here, standby = active_and_standby(lab)
+    declare(here, "early")
+    cut = Partition(lab=lab, nodes=(standby.name,), peers=(here.name,), plane="control", limit_s=120)
+    off, stored = (
+        PowerOff(lab=lab, node=here.name, limit_s=120),
+        here.path(str(Layout().database_file(Database.OVENBIRD))),
+    )
+    cut.inject()
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(declare, here, "waiting")
+        eventually_sync(lambda: '"waiting"' in stored.read_text(), within_s=2)
+        off.inject()
+        assert waiting.exception() is not None
+    eventually_sync(lambda: is_active(standby), within_s=20)
+    for fault in (cut, off):
+        fault.heal()
+    eventually_sync(lambda: UNACKNOWLEDGED in here.logs()["agent"].read_text(), within_s=60, every_s=1)
+    await_examination(lab)
+    assert (losses(standby), has_network(standby, "early"), has_network(standby, "waiting")) == ([], True, False)
 
 
 @pytest.mark.parametrize("kbit_per_s", [None, 20_000, 200])
