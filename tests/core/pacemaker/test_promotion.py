@@ -161,7 +161,7 @@ def test_term_at_which_an_archive_and_its_cluster_parted(archived, active, parte
 
 
 @pytest.mark.parametrize(
-    ("standbys", "later", "is_no_loss"),
+    ("standbys", "later", "is_unacknowledged"),
     [
         ({"h2": 10}, {}, True),
         ({}, {}, False),
@@ -172,10 +172,10 @@ def test_term_at_which_an_archive_and_its_cluster_parted(archived, active, parte
     ],
     ids=["in-flight", "delisted", "another-standby", "listed-again-later", "forced", "reverted-active"],
 )
-def test_changes_that_waited_for_the_successor_were_not_acknowledged(standbys, later, is_no_loss):
+def test_changes_that_waited_for_the_successor_were_not_acknowledged(standbys, later, is_unacknowledged):
     last = StoredTerm(id="a", number=5, host="h1", first=9, standbys=standbys)
     following = replace(StoredTerm(id="b", number=6, host="h2", first=20), **later)
-    assert has_only_unconfirmed([last], [replace(last, standbys={"h2": 10}), following]) is is_no_loss
+    assert has_only_unconfirmed([last], [replace(last, standbys={"h2": 10}), following]) is is_unacknowledged
     assert not has_only_unconfirmed([last], [replace(last, id="other"), following])
 
 

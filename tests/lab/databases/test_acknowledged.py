@@ -11,7 +11,6 @@ from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
-from ovenbird.operations.databases.losses import UNACKNOWLEDGED
 from ovenbird_lab.lab.faults import DatabaseDamage, DiskFull, Kill, Partition, PowerOff, Rate, Stop
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
@@ -107,7 +106,7 @@ def test_failover_keeps_a_revocation_and_lists_the_row_that_another_system_has_l
     assert "anna" not in standby.run(["ovenbird", "access", "list"]).checked().stdout
 
 
-def test_change_that_was_still_waiting_for_the_standby_is_no_loss(lab: Lab) -> None:
+def test_change_that_was_still_waiting_for_the_standby_is_listed_as_unacknowledged(lab: Lab) -> None:
     here, standby = active_and_standby(lab)
     declare(here, "early")
     cut = Partition(lab=lab, nodes=(standby.name,), peers=(here.name,), plane="control", limit_s=120)
@@ -124,9 +123,9 @@ def test_change_that_was_still_waiting_for_the_standby_is_no_loss(lab: Lab) -> N
     eventually_sync(lambda: is_active(standby), within_s=20)
     for fault in (cut, off):
         fault.heal()
-    eventually_sync(lambda: UNACKNOWLEDGED in here.logs()["agent"].read_text(), within_s=60, every_s=1)
-    await_examination(lab)
-    assert (losses(standby), has_network(standby, "early"), has_network(standby, "waiting")) == ([], True, False)
+    (loss,) = eventually_sync(lambda: losses(standby), within_s=60, every_s=1)
+    assert loss["summary"] == "ovenbird has lost 1 unacknowledged change: Network/waiting"
+    assert (has_network(standby, "early"), has_network(standby, "waiting")) == (True, False)
 
 
 @pytest.mark.parametrize("kbit_per_s", [None, 20_000, 200])

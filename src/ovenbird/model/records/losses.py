@@ -67,6 +67,8 @@ class LostChanges:
     """NB rows that Ovenbird does not own."""
     is_partial: bool = False
     """Whether more may be lost than the archive shows."""
+    is_unacknowledged: bool = False
+    """Whether they were still waiting for the standby, so that their requests have failed or timed out."""
 
     @property
     def count(self) -> int:
@@ -80,7 +82,8 @@ class LostChanges:
         objects = sorted({name for names in self.revisions.values() for name in names})
         count = f"{'at least ' if self.is_partial else ''}{self.count}"
         what = first_few([*objects, *self.requests, *self.rows])[:_MAX_NAMES_LENGTH]
-        return f"{database} has lost {count} acknowledged change{'' if self.count == 1 else 's'}: {what}"
+        kind = "unacknowledged" if self.is_unacknowledged else "acknowledged"
+        return f"{database} has lost {count} {kind} change{'' if self.count == 1 else 's'}: {what}"
 
 
 _MAX_NAMES_LENGTH = 150

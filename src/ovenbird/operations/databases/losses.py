@@ -36,7 +36,6 @@ from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.system.keys import tls_of, tls_options
 
 EXAMINATION_DELAYED = "database.examination_delayed"
-UNACKNOWLEDGED = "changes.unacknowledged"
 CHECK_INTERVAL_S = 2.0
 EXAMINE_S = 600.0
 MAX_LOGGED = 1000
@@ -111,9 +110,8 @@ class Losses:
             terms = await self._terms()
             is_disposable = record.is_disposable and not is_forgotten(record.terms, terms)
             lost = await self._unreplicated_changes(record, terms)
-            if lost.count and record.database is Database.OVENBIRD and has_only_unconfirmed(record.terms, terms):
-                _log.warning(UNACKNOWLEDGED, extra={"archive": record.archive, "changes": lost.count})
-                return replace(record, lost=LostChanges(), is_disposable=False)
+            if record.database is Database.OVENBIRD and has_only_unconfirmed(record.terms, terms):
+                lost = replace(lost, is_unacknowledged=True)
             return replace(record, lost=lost, is_disposable=is_disposable)
         if record.position.diverged_at:  # first, because the hosts' reports may depend on it
             with self._retried(record):
@@ -208,7 +206,8 @@ class Losses:
         revisions = {key: names[:MAX_LOGGED] for key, names in islice(lost.revisions.items(), MAX_LOGGED)}
         names = {"revisions": revisions, "requests": lost.requests[:MAX_LOGGED], "rows": lost.rows[:MAX_LOGGED]}
         about = {"database": database, "archive": record.archive, "id": loss.id, "text": loss.text}
-        _log.error(CHANGES_LOST, extra={**about, **names, "is_recorded": is_recorded})
+        level = logging.WARNING if lost.is_unacknowledged else logging.ERROR
+        _log.log(level, CHANGES_LOST, extra={**about, **names, "is_recorded": is_recorded})
 
     @asynccontextmanager
     async def _connected(self, database: Database) -> AsyncIterator[Client]:
