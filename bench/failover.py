@@ -6,9 +6,10 @@
 
 The outage is the longest gap in the pings from and to workloads behind a sample of the routers. The events take turns.
 
-    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts dedicated|three...] [--runs N]        (needs root)
+    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts dedicated|three...] [--runs N] [--prepare]
 
-Prints one JSON line for each site, layout and event, in milliseconds. `bench.sites` describes the sites.
+It needs root, and prints one JSON line for each site, layout and event, in milliseconds.
+`bench.sites` describes the sites.
 """
 
 import argparse
@@ -23,9 +24,11 @@ from bench.changes_go_on import exit_on_sigterm
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.sites import SITES, Site, port_name, upstream_of
+from tests.lab.gateways.takeover_support import events
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
+from ovenbird.host.gateways.takeover.standby import PREPARED
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
 from ovenbird_lab.drill.record.outage import largest
@@ -52,10 +55,11 @@ class Layout:
     measured: Sequence[str]
     """The hosts of the workloads whose traffic is measured. They do not fail."""
 
-    def lab_file(self, site: Site) -> str:
+    def lab_file(self, site: Site, *, prepares: bool = False) -> str:
         """Return the file of a lab for a site."""
         nodes = [{"name": name, "roles": roles} for name, roles in self.roles.items()]
-        return f"{TIMERS}nodes: {json.dumps(nodes)}\noutside: {json.dumps(site.outside)}"
+        timers = TIMERS.replace("gateways: {", "gateways: {prepare_takeover: true, ") if prepares else TIMERS
+        return f"{timers}nodes: {json.dumps(nodes)}\noutside: {json.dumps(site.outside)}"
 
 
 DEDICATED = Layout(roles={"c1": ["central"], "g1": ["gateway"], "g2": ["gateway"], "n1": ["compute"]}, measured=["n1"])
@@ -134,6 +138,17 @@ def await_rest(lab: Lab) -> None:
     eventually_sync(is_at_rest, within_s=READY_S, every_s=1)
 
 
+def await_prepared(lab: Lab, active: str) -> None:
+    """Wait until the standbys have prepared the takeover of all routers."""
+    routers = carried(lab)
+
+    def is_prepared() -> bool:
+        ports = {name: report["ports"] for name in routers for report in events(lab.node(name), PREPARED)[-1:]}
+        return ports.get(active) == 0 and sum(ports.values()) == routers[active]
+
+    eventually_sync(is_prepared, within_s=READY_S / 5, every_s=1)
+
+
 def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) -> int:
     """Return the longest gap that an event causes in any stream."""
     with Load(lab, streams, 0, interval_ms=20, responds=False) as load:
@@ -158,6 +173,8 @@ def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) 
 def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: str) -> int:
     """Return the outage of one event."""
     gateway = gather_routers(lab, layout)
+    if lab.spec.gateways.prepare_takeover:
+        await_prepared(lab, gateway)
     if event == "stock":
         Baseline(lab, same_timers=True).begin()
     actions: dict[str, Callable[[], object]] = {
@@ -170,11 +187,11 @@ def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: str) -> 
     return found_ms
 
 
-def series(site: Site, layout: Layout, runs: int) -> dict[str, list[int]]:
+def series(site: Site, layout: Layout, runs: int, *, prepares: bool) -> dict[str, list[int]]:
     """Return the outages of each event in a new lab."""
     name, outages = f"failover{os.getpid()}", {event: list[int]() for event in ("power", "stock", "uplink", "drain")}
     try:
-        lab = Lab.create(from_yaml(layout.lab_file(site), name=name))
+        lab = Lab.create(from_yaml(layout.lab_file(site, prepares=prepares), name=name))
         streams = declare(lab, site, layout)
         for event in list(outages) * runs:
             outages[event].append(measure(lab, layout, streams, event))
@@ -208,11 +225,12 @@ def main() -> None:
     parser.add_argument("--sites", nargs="*", choices=SITES.keys() - {"one"}, default=["reference", "many"])
     parser.add_argument("--hosts", nargs="+", choices=LAYOUTS, default=list(LAYOUTS))
     parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--prepare", action="store_true", help="set gateways.prepare_takeover")
     options = parser.parse_args()
     for hosts in options.hosts:
         found = {}
         for site in ("one", *options.sites):
-            found[site] = series(SITES[site], LAYOUTS[hosts], options.runs)
+            found[site] = series(SITES[site], LAYOUTS[hosts], options.runs, prepares=options.prepare)
             one_router_ms = statistics.median(found["one"]["power"])
             print_series(f"site {site}, {hosts} hosts", found[site], one_router_ms, is_large=site != "one")
 

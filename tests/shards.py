@@ -111,6 +111,7 @@ _GATEWAYS = _files(
     "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
     " gateways/pair workloads/load_balancers workloads/internal_load_balancers gateways/bgp status/status",
 )
+_TAKEOVER = _files("lab", "gateways/takeover")
 _FORWARDING = _files("lab/cluster", "gateways/gateway_forwarding")
 _MEMBERSHIP = _files("lab", "hosts/join")
 _SCALE = _files("lab", "hosts/many hosts/uninvolved")
@@ -188,6 +189,7 @@ CI = (
     Shard(
         name="ci-labs",
         paths=_GATEWAYS
+        + _TAKEOVER
         + _FOREIGN
         + _MEMBERSHIP
         + _SCALE
@@ -213,6 +215,7 @@ OTHERS = (
     Shard(name="lab-failover", paths=_FAILOVER),
     Shard(name="lab-forwarding", paths=_FORWARDING),
     Shard(name="lab-gateways", paths=_GATEWAYS),
+    Shard(name="lab-takeover", paths=_TAKEOVER),
     Shard(name="lab-foreign", paths=_FOREIGN),
     Shard(name="lab-membership", paths=_MEMBERSHIP),
     Shard(name="lab-scale", paths=_SCALE),
@@ -326,7 +329,7 @@ _FOR_RELEASES = (
 _WITH_DAEMONS = [shard for shard in CI if shard.name in ("ci-daemons", "ci-labs", "ci-features", "ci-cluster")]
 OTHERS += tuple(shard.on(ovn) for ovn in ("26.03", "26.09") for shard in (*_WITH_DAEMONS, *_FOR_RELEASES[:2]))
 OTHERS += (_FOR_RELEASES[2].on("26.03"),)
-_ON_REFERENCE = ("lab-gateways", "lab-forwarding", "lab-failover", "lab-features", "idle-", "ordinary-")
+_ON_REFERENCE = ("lab-gateways", "lab-takeover", "lab-forwarding", "lab-failover", "lab-features", "idle-", "ordinary-")
 OTHERS += tuple(shard.on(REFERENCE_OVN) for shard in OTHERS if shard.name.startswith(_ON_REFERENCE))
 BY_NAME = {shard.name: shard for shard in (*CI, *OTHERS, *_FOR_RELEASES)}
 

@@ -143,6 +143,11 @@ class Internals:
         return self._is_at_least("24.09")
 
     @property
+    def has_copyable_flows(self) -> bool:
+        """Whether the flows of a prepared takeover have been compared with those that this release installs."""
+        return as_numbers(self.version)[:2] in map(as_numbers, ("23.03", "25.03"))
+
+    @property
     def omits_bridged_redirects(self) -> bool:
         """Whether it needs a recompute after a restart for routers with `redirect-type=bridged`."""
         return not self._is_at_least("26.03.2")

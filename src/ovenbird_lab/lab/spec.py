@@ -216,9 +216,11 @@ class _Parser:
         }
         if numbers["longest_hold_down_s"] < numbers["hold_down_s"]:
             self.problem("`longest_hold_down_s` is less than `hold_down_s`", "gateways", "longest_hold_down_s")
-        if not isinstance(move_on_loss := value.get("move_on_loss", False), bool):
-            self.problem("`move_on_loss` must be true or false", "gateways", "move_on_loss")
-        return GatewaySettings(**numbers, move_on_loss=move_on_loss is True)
+        flags = {name: value.get(name, usual[name]) for name in usual.keys() - GATEWAY_BOUNDS.keys()}
+        for name in sorted(name for name, flag in flags.items() if not isinstance(flag, bool)):
+            self.problem(f"`{name}` must be true or false", "gateways", name)
+        values: dict[str, Any] = numbers | {name: flag is True for name, flag in flags.items()}
+        return GatewaySettings(**values)
 
     def nodes(self, value: Any, underlay: ipaddress.IPv4Network, *, active_backup: bool) -> tuple[NodeSpec, ...]:
         if not isinstance(value, list | tuple) or not value or not all(isinstance(item, dict) for item in value):

@@ -6,7 +6,6 @@ set OVENBIRD_SITES=100, and OVENBIRD_SEED for other sites.
 """
 
 import contextlib
-import os
 import random
 from functools import partial
 from typing import Any
@@ -15,23 +14,20 @@ from urllib.parse import urlencode
 import pytest
 from tests.lab.differential.bench import Bench
 from tests.lab.differential.events import Events
-from tests.lab.differential.probes import generate, most_varied, situations
+from tests.lab.differential.generated_support import SEED, SITES, VARIED_SITES, bench, sites
+from tests.lab.differential.probes import situations
 from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
 from tests.lab.differential.regressions import ECMP_TO_ROUTER, REGRESSIONS
 from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, TWIN, Site
 from tests.lab.differential.wire import Seen, Wire
 from tests.lab.labs import Topology
-from tests.lab.workloads.internal_load_balancers_support import capabilities_of
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird_lab.lab.lab import Lab
 
+__all__ = ["bench", "sites"]
 pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE))]
 
-SEED = int(os.environ.get("OVENBIRD_SEED", "1"))
-SITES = int(os.environ.get("OVENBIRD_SITES", "0"))
-VARIED_SITES, CANDIDATES = 12, 100
 PACKETS_PER_SITUATION, TRACES_PER_SITE = 3, 30
 TWINNED = {"192.168.1.11": "p1", "192.168.1.12": "p2"}
 """The addresses that have a second owner in the network `TWIN`."""
@@ -41,24 +37,6 @@ SETTLE_S = 5
 """Health checks and neighbor discovery take time, so packets and traces are repeated until they agree."""
 AGREEING_ROUNDS = 2
 """One round is not enough: a packet that should be dropped can also be lost while a neighbor is resolved."""
-
-
-@pytest.fixture(scope="module")
-def bench(shared_lab: Lab) -> Bench:
-    found = Bench(shared_lab)
-    found.prepare()
-    return found
-
-
-@pytest.fixture(scope="module")
-def sites(bench: Bench) -> list[Site]:
-    generated = generate(SITES or CANDIDATES, SEED)
-    capabilities = capabilities_of(bench.central())
-    if not capabilities.proxies_neighbor_discovery:
-        generated = [site.without_internal_address6() for site in generated]
-    if capabilities.arp_proxy_answers_localnet:
-        generated = [site.without_balancers_in_vlans() for site in generated]
-    return list(map(bench.accepted, generated if SITES else most_varied(generated, VARIED_SITES)))
 
 
 @pytest.mark.parametrize(

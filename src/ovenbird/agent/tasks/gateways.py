@@ -32,6 +32,7 @@ from ovenbird.host.gateways.probes.mapped_bridges import watch_mapped_bridges
 from ovenbird.host.replication.installer import Receiver
 from ovenbird.host.replication.sender import Sender
 from ovenbird.host.replication.table import PortTable
+from ovenbird.host.wire.replication_protocol import connect
 from ovenbird.host.workloads.requests import MarkWatch
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
@@ -39,6 +40,9 @@ from ovenbird.model.records.marks import ADDRESSES_MARK
 from ovenbird.process.system.keys import tls_of
 lazy from ovenbird.host.bgp.bird import Bird
 lazy from ovenbird.host.bgp.routes import Routed
+lazy from ovenbird.host.gateways.takeover.catalog import Catalog
+lazy from ovenbird.host.gateways.takeover.provider import Provider
+lazy from ovenbird.host.gateways.takeover.standby import Standby
 
 
 def address_section(
@@ -125,13 +129,19 @@ def gateway_tasks(
         (addresses,),
         lambda: False,
     )
-    if (tls := tls_of(cluster)) is None or not cluster.replicates_connections:
+    if (tls := tls_of(cluster)) is None or not (cluster.replicates_connections or cluster.gateways.prepare_takeover):
         return found
     table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
-    sender = Sender(cluster, host, tls, chassis, table, marks.changes)
     receiver = Receiver(cluster, host, tls, chassis, table)
-    replication = Section(
-        {"replication-ports": table.run, "replication-sender": sender.run, "replication-receiver": receiver.run},
-        lambda facts: replace(facts, replication=sender.report()),
-    )
+    tasks |= {"replication-ports": table.run, "replication-receiver": receiver.run}
+    if cluster.gateways.prepare_takeover:
+        catalog = Catalog(host, chassis, rows)
+        peers = {each.name: partial(connect, cluster, tls, host, each) for each in cluster.hosts}
+        standby = Standby(chassis, layout, catalog, announcer, peers)
+        receiver.give_flows = Provider(chassis, layout, catalog, announcer).answer
+        tasks |= {"takeover-catalog": catalog.run, "takeover": standby.run}
+    if not cluster.replicates_connections:
+        return found
+    sender = Sender(cluster, host, tls, chassis, table, marks.changes)
+    replication = Section({"replication-sender": sender.run}, lambda facts: replace(facts, replication=sender.report()))
     return replace(found, sections=(addresses, replication), is_copying=sender.is_awaited)

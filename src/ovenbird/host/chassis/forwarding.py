@@ -55,7 +55,8 @@ class Forwarding:
                 _log.warning(ends if holds(state) else begins)
         if self.decision.reason != decision.reason:
             _log.info(DECIDED, extra={"reason": self.decision.reason or "it forwards"})
-        if self.decision != decision or self.seen.known is not state.seen.known:
+        has_news = self.seen.known is not state.seen.known or self.seen.sessions != state.seen.sessions
+        if self.decision != decision or has_news:
             self._changed.fire()
         return self.decision
 

@@ -193,7 +193,7 @@ class OpenFlowWatch:
         groups, meters = await self._read()
         before, self._counters = self._counters, meters
         if new := {key: count - before.get(key, 0) for key, count in meters.items() if count > before.get(key, 0)}:
-            names = await self._wanted("meter") if self._verified else {}
+            names = await state.numbered(self._controller, "meter") if self._verified else {}
             self._drops[-1].update({owner: new[key] for key in new if (owner := copp_owner(names.get(key, "")))})
         if self._verified == (groups, set(meters)):
             return
@@ -216,11 +216,7 @@ class OpenFlowWatch:
             return await bridge_state.group_ids(bridge), await bridge_state.meter_drops(bridge)
 
     async def _listed(self) -> set[tuple[str, int]]:
-        return {(kind, key) for kind in ("group", "meter") for key in await self._wanted(kind)}
-
-    async def _wanted(self, kind: str) -> dict[int, str]:
-        listed = await daemon.appctl(self._controller, f"{kind}-table-list")
-        return {int(key): name for name, key in re.findall(r"^(.*): (\d+)$", listed, re.M)}
+        return {(kind, key) for kind in ("group", "meter") for key in await state.numbered(self._controller, kind)}
 
 
 def _foreign_sessions(log: str) -> list[str]:

@@ -7,7 +7,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -17,7 +17,16 @@ from ovenbird.host.conntrack.kernel import enable_events
 from ovenbird.host.conntrack.table import UNAVAILABLE, Table
 from ovenbird.host.conntrack.userspace import UserspaceConntrack
 from ovenbird.host.replication.table import PortTable
-from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update
+from ovenbird.host.wire.replication_protocol import (
+    BROKEN,
+    MAX_MESSAGE_BYTES,
+    Channel,
+    FlowRequest,
+    Message,
+    Result,
+    Round,
+    Update,
+)
 from ovenbird.model.cluster import REPLICATION_PORT, Cluster, Host, Role
 from ovenbird.ovsdb import Tls
 from ovenbird.plan.chassis.switch import Datapath
@@ -259,6 +268,8 @@ class Receiver:
     """Serves the other gateways."""
 
     def __init__(self, cluster: Cluster, host: Host, tls: Tls, chassis: Chassis, table: PortTable) -> None:
+        self.give_flows: Callable[[Channel, FlowRequest], Awaitable[None]] | None = None
+        """Answers a standby that prepares a takeover."""
         self._cluster = cluster
         self._host = host
         self._tls = tls
@@ -272,7 +283,7 @@ class Receiver:
     async def run(self) -> None:
         """Listen until cancelled."""
         await self._chassis.settled.wait()
-        if self._chassis.datapath is Datapath.SYSTEM:
+        if self._chassis.datapath is Datapath.SYSTEM and self._cluster.replicates_connections:
             with suppress(*UNAVAILABLE):  # the sender reports it, once a port is active here
                 enable_events()
         async with asyncio.TaskGroup() as group:
@@ -299,22 +310,27 @@ class Receiver:
         try:
             if peer is not None:
                 await channel.accept(self._cluster, self._tls, peer)
-                if earlier := self._channels.get(peer.name):
-                    earlier.close()
-                self._channels[peer.name] = channel
-                await self._receive(channel, peer.name)
+                async with asyncio.timeout(IDLE_S):
+                    first = await channel.receive()
+                if not isinstance(first, FlowRequest):
+                    if self._cluster.replicates_connections:
+                        await self._receive(channel, peer.name, first)
+                elif self.give_flows is not None:
+                    with suppress(*UNAVAILABLE):  # the standby asks again
+                        await self.give_flows(channel, first)
         except BROKEN as error:
             level = logging.DEBUG if isinstance(error, EOFError | ConnectionError) else logging.INFO
             _log.log(level, STREAM_ENDED, extra={"peer": peer and peer.name, "error": str(error) or repr(error)})
         finally:
             channel.close()
 
-    async def _receive(self, channel: Channel, peer: str) -> None:
+    async def _receive(self, channel: Channel, peer: str, message: Message) -> None:
+        if earlier := self._channels.get(peer):
+            earlier.close()
+        self._channels[peer] = channel
         installer = Installer(self._table.conntrack.table, self._table, self._history, own=self._host.name, peer=peer)
         is_kernel = self._chassis.datapath is Datapath.SYSTEM
         while True:
-            async with asyncio.timeout(IDLE_S):
-                message = await channel.receive()
             if isinstance(message, Update):
                 installer.update(message)
                 await asyncio.sleep(0)  # reading buffered messages does not yield
@@ -324,3 +340,5 @@ class Receiver:
                     # The kernel's table outlives ovs-vswitchd.
                     result = await installer.apply(message, is_kernel or daemon.find(self._chassis.vswitchd_spec))
                 await channel.send(result)
+            async with asyncio.timeout(IDLE_S):
+                message = await channel.receive()

@@ -7,7 +7,7 @@ from ovenbird.host.wire.openflow import NICIRA, NORMAL, Connection
 
 OPENFLOW15 = 6
 """The version that ovn-controller needs on br-int."""
-_GET_CONFIG, _STATS, _MULTIPART = 7, 16, 18
+_GET_CONFIG, _STATS, MULTIPART = 7, 16, 18
 _TABLES, _GROUPS, _METERS, _PORTS = 3, 6, 9, 13
 _TABLE = struct.Struct("!B3xI16x")
 """ofp13_table_stats: table, number of flows."""
@@ -41,7 +41,7 @@ async def other_flows(bridge: Connection) -> tuple[bool, frozenset[bytes]]:
     """Return whether a provider bridge has its default flow, and the identities of the flows that others have added."""
     has_default, found = False, set()
     request = struct.pack("!HHII4xHHB3x", 0xFFFF, 0, NICIRA, 0, 0xFFFF, 0, 0xFF)
-    for flow in _records(await bridge.ask(_STATS, request), start=16):
+    for flow in records(await bridge.ask(_STATS, request), start=16):
         length, table, priority, match_length, cookie = _FLOW.unpack_from(flow)
         rest = flow[_FLOW.size :]
         if (table, priority, match_length, length) == (0, 0, 0, _FLOW.size + 8) and rest.startswith(_TO_NORMAL):
@@ -58,23 +58,24 @@ def is_own_cookie(cookie: int) -> bool:
 
 async def flow_counts(bridge: Connection) -> dict[int, int]:
     """Return the number of flows in each table that has any. It reads no flow, and needs `OPENFLOW15`."""
-    parts = await bridge.ask(_MULTIPART, struct.pack("!HH4x", _TABLES, 0))
+    parts = await bridge.ask(MULTIPART, struct.pack("!HH4x", _TABLES, 0))
     return {table: flows for part in parts for table, flows in _TABLE.iter_unpack(part[8:]) if flows}
 
 
 async def group_ids(bridge: Connection) -> set[int]:
     """Return the groups. This needs `OPENFLOW15`."""
-    parts = await bridge.ask(_MULTIPART, struct.pack("!HH4xI4x", _GROUPS, 0, 0xFFFFFFFC))
-    return {int.from_bytes(group[4:8]) for group in _records(parts, start=8)}
+    parts = await bridge.ask(MULTIPART, struct.pack("!HH4xI4x", _GROUPS, 0, 0xFFFFFFFC))
+    return {int.from_bytes(group[4:8]) for group in records(parts, start=8)}
 
 
 async def meter_drops(bridge: Connection) -> dict[int, int]:
     """Return how many packets the first band of each meter has dropped. This needs `OPENFLOW15`."""
-    parts = await bridge.ask(_MULTIPART, struct.pack("!HH4xI4x", _METERS, 0, 0xFFFFFFFF))
-    return {int.from_bytes(one[:4]): int.from_bytes(one[40:48]) for one in _records(parts, start=8, length_at=4)}
+    parts = await bridge.ask(MULTIPART, struct.pack("!HH4xI4x", _METERS, 0, 0xFFFFFFFF))
+    return {int.from_bytes(one[:4]): int.from_bytes(one[40:48]) for one in records(parts, start=8, length_at=4)}
 
 
-def _records(parts: Iterable[bytes], *, start: int, length_at: int = 0) -> Iterator[bytes]:
+def records(parts: Iterable[bytes], *, start: int, length_at: int = 0) -> Iterator[bytes]:
+    """Yield the records of a multipart reply, each of which has its own length."""
     for part in parts:
         at = start
         while length := int.from_bytes(part[at + length_at : at + length_at + 2]):

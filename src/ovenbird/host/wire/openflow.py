@@ -28,7 +28,7 @@ from ovenbird.process.command import run
 _log = logging.getLogger(__name__)
 
 VERSION = 1
-_HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, VENDOR, PACKET_OUT = 0, 1, 2, 3, 4, 13
+_HELLO, ERROR, _ECHO_REQUEST, _ECHO_REPLY, VENDOR, PACKET_OUT = 0, 1, 2, 3, 4, 13
 _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = 16, 17, 18, 19
 _HEADER = struct.Struct("!BBHI")
 _VERSIONS, _VERSION_BITMAP = struct.Struct("!HHI"), 1
@@ -58,7 +58,7 @@ _ETHERNET_DESTINATION = 0x00000206
 """NXM_OF_ETH_DST without a mask."""
 _INPORT = 0x00011C04
 """NXM_NX_REG14 without a mask: the logical input port (ovn-architecture(7))."""
-_DATAPATH = 0x80000408
+DATAPATH = 0x80000408
 """OXM_OF_METADATA without a mask: the logical datapath."""
 REG0_MASKED, CT_MARK_MASKED = 0x00010108, 0x0001D708
 """NXM_NX_REG0 and NXM_NX_CT_MARK with a mask."""
@@ -114,10 +114,10 @@ def _ingress(match: bytes) -> Ingress | None:
         length = header & 0xFF
         fields[header] = match[at + 4 : at + 4 + length]
         at += 4 + length
-    if not fields.keys() >= {_DATAPATH, _INPORT, _ETHERNET_DESTINATION}:
+    if not fields.keys() >= {DATAPATH, _INPORT, _ETHERNET_DESTINATION}:
         return None
     mac = fields[_ETHERNET_DESTINATION].hex(":")
-    return Ingress(int.from_bytes(fields[_DATAPATH]), int.from_bytes(fields[_INPORT]), mac)
+    return Ingress(int.from_bytes(fields[DATAPATH]), int.from_bytes(fields[_INPORT]), mac)
 
 
 def match_cookie(cookie: int) -> bytes:
@@ -197,14 +197,14 @@ class Connection:
 
     async def execute(self, messages: Sequence[Message]) -> None:
         """Send messages that have no reply, and wait until the bridge has processed them."""
-        self._writer.write(b"".join(_framed(kind, next(self._numbers), body) for kind, body in messages))
+        self._writer.write(b"".join(framed(kind, next(self._numbers), body) for kind, body in messages))
         number = self.send_barrier()
         async with asyncio.timeout(HANDSHAKE_S):
             while True:
                 kind, answered, body = await self._next()
                 if kind == _BARRIER_REPLY and answered == number:
                     return
-                if kind == _ERROR:
+                if kind == ERROR:
                     raise Unavailable(f"{self._path} rejected an OpenFlow message", evidence=body[:4].hex())
 
     async def count(self, cookies: Sequence[int]) -> list[tuple[int, int]]:
@@ -229,7 +229,7 @@ class Connection:
                 got, answered, answer = await self._next()
                 if answered != number:
                     self._on_unsolicited(got, answer)
-                elif got == _ERROR or len(answer) < least_bytes:
+                elif got == ERROR or len(answer) < least_bytes:
                     raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=answer[:4].hex())
                 else:
                     return answer
@@ -243,15 +243,29 @@ class Connection:
         async with asyncio.timeout(HANDSHAKE_S):
             while not parts or (is_multipart and parts[-1][3] & 1):
                 replied, answered, part = await self._next()
-                if replied == _ERROR:
+                if replied == ERROR:
                     raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=part[:4].hex())
                 parts += [part] if answered == number else []
+        return parts
+
+    async def ask_all(self, kind: int, bodies: Sequence[bytes]) -> list[bytes]:
+        """Send multipart requests without waiting in between, and return the bodies of all replies."""
+        self._writer.write(b"".join(framed(kind, next(self._numbers), body, self._version) for body in bodies))
+        parts, pending = list[bytes](), len(bodies)
+        while pending:
+            async with asyncio.timeout(HANDSHAKE_S):
+                replied, _, part = await self._next()
+            if replied == ERROR:
+                raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=part[:4].hex())
+            if replied == kind + 1:
+                parts.append(part)
+                pending -= not part[3] & 1
         return parts
 
     async def next_changes(self) -> tuple[list[FlowChange], int | None]:
         """Return the flow updates in the next message, and its transaction ID if it is a barrier reply."""
         kind, number, body = await self._next()
-        if kind == _ERROR:
+        if kind == ERROR:
             raise Unavailable(f"{self._path} rejected the flow monitor request", evidence=body[:4].hex())
         return (list(flow_changes(body)) if kind == _STATS_REPLY else []), (number if kind == _BARRIER_REPLY else None)
 
@@ -273,7 +287,7 @@ class Connection:
         return number
 
     def _write(self, kind: int, number: int, body: bytes) -> None:
-        self._writer.write(_framed(kind, number, body, self._version))
+        self._writer.write(framed(kind, number, body, self._version))
 
 
 def _offers_version(hello: bytes, version: int) -> bool:
@@ -284,7 +298,8 @@ def _offers_version(hello: bytes, version: int) -> bool:
     return kind != _VERSION_BITMAP or bool(bitmap >> version & 1)
 
 
-def _framed(kind: int, number: int, body: bytes, version: int = VERSION) -> bytes:
+def framed(kind: int, number: int, body: bytes, version: int = VERSION) -> bytes:
+    """Return a message with its header."""
     return _HEADER.pack(version, kind, _HEADER.size + len(body), number) + body
 
 

@@ -4,6 +4,9 @@ The active gateway sends rounds. A round has any number of `Update` messages and
 answers with a `Result` once its switch has the entries. A new connection starts from empty sets.
 
 The destination of a live migration sends a `Round` with one port, and gets all its lines and then a `Result`.
+
+A standby that prepares a takeover opens a connection of its own, sends a `FlowRequest`, and gets a `FlowCopy` for
+each port.
 """
 
 import asyncio
@@ -54,8 +57,33 @@ class Result:
     problems: Mapping[str, str] = field(default_factory=dict)
 
 
-Message = Update | Round | Result
-_KINDS: dict[str, type[Message]] = {"update": Update, "round": Round, "result": Result}
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FlowRequest:
+    """Asks for the flows that gateway ports have only on their active gateway."""
+
+    version: str
+    """That of the standby's ovn-controller."""
+    digests: Mapping[str, str]
+    """Port -> how the standby sees it in SB."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FlowCopy:
+    """The flows of one port, as OpenFlow 1.5 describes them, in Base64. It has none if the standby should ask again."""
+
+    port: str
+    flows: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    meters: Mapping[str, str] = field(default_factory=dict)
+    """Number -> name."""
+    problem: str = ""
+    """Why the port's flows cannot be copied."""
+
+
+Message = Update | Round | Result | FlowRequest | FlowCopy
+_KINDS: dict[str, type[Message]] = {
+    kind.__name__.lower(): kind for kind in (Update, Round, Result, FlowRequest, FlowCopy)
+}
 
 
 def encode(message: Message) -> bytes:

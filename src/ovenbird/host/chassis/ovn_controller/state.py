@@ -52,3 +52,9 @@ async def is_connected(controller: DaemonSpec) -> bool:
 async def can_reinstall(controller: DaemonSpec) -> bool:
     """Return whether a restart would bring the flows back: SB is reachable, and nobody has paused ovn-controller."""
     return await is_connected(controller) and (await daemon.appctl(controller, "debug/status")).strip() == "running"
+
+
+async def numbered(controller: DaemonSpec, kind: str) -> dict[int, str]:
+    """Return what each OpenFlow "group" or "meter" of ovn-controller stands for."""
+    listed = await daemon.appctl_patiently(controller, f"{kind}-table-list", idle_s=IDLE_S)
+    return {int(key): name for name, key in re.findall(r"^(.*): (\d+)$", listed, re.M)}

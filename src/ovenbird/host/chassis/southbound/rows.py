@@ -154,8 +154,9 @@ class SouthboundRows:
         for row in self._replica.table("Port_Binding").values():
             if row["type"] == CLAIMED and row["ha_chassis_group"] in groups:
                 listed = (members[uuid] for uuid in groups[row["ha_chassis_group"]]["ha_chassis"] if uuid in members)
-                order = sorted(listed, key=lambda one: -one["priority"])
-                yield row, [chassis[one["chassis"]] for one in order if one["chassis"] in chassis]
+                ranked = [(one["priority"], chassis[one["chassis"]]) for one in listed if one["chassis"] in chassis]
+                ranked.sort(key=lambda one: (one[0], one[1]["name"]), reverse=True)  # as ovn-controller breaks ties
+                yield row, [one for _, one in ranked]
 
     def share_a_router(self, chassis: Collection[str], ports: Collection[str]) -> bool:
         """Return whether one of these router ports is managed, and has all these chassis in its HA chassis group."""

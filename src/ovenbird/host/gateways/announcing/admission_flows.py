@@ -34,6 +34,7 @@ class AdmissionFlows:
         self._on_change = on_change
         self._flows: dict[bytes, Ingress] = {}
         self._count: Counter[Ingress] = Counter()
+        self._of_ovn: Counter[Ingress] = Counter()
         self._connection: Connection | None = None
         self._barriers: dict[int, asyncio.Future[None]] = {}
         self.is_followed = False
@@ -52,6 +53,10 @@ class AdmissionFlows:
     def admits(self, ingress: Ingress) -> bool:
         """Return whether this host admits packets for a MAC address at a router port."""
         return self._count[ingress] > 0
+
+    def is_installed(self, ingress: Ingress) -> bool:
+        """Return whether ovn-controller has installed that flow. A prepared takeover has its own."""
+        return self._of_ovn[ingress] > 0
 
     async def refresh(self) -> bool:
         """Wait until all flow changes up to now have been received; return False if that cannot be confirmed."""
@@ -98,14 +103,16 @@ class AdmissionFlows:
         for flow in changes:
             if flow.ingress is None:
                 continue
-            changed = True
+            changed, is_of_ovn = True, not flow.cookie >> 32
             if flow.change is Change.PRESENT and flow.identity not in self._flows:
                 self._flows[flow.identity] = flow.ingress
                 self._count[flow.ingress] += 1
+                self._of_ovn[flow.ingress] += is_of_ovn
             elif flow.change is Change.GONE and self._flows.pop(flow.identity, None) is not None:
                 self._count[flow.ingress] -= 1
+                self._of_ovn[flow.ingress] -= is_of_ovn
                 if not self._count[flow.ingress]:
-                    del self._count[flow.ingress]
+                    del self._count[flow.ingress], self._of_ovn[flow.ingress]
         if changed:
             self._on_change()
 
@@ -116,4 +123,5 @@ class AdmissionFlows:
         self._barriers.clear()
         self._flows.clear()
         self._count.clear()
+        self._of_ovn.clear()
         self._on_change()

@@ -121,6 +121,10 @@ class Announcer:
         """Return whether this host has the flow that admits packets to a router port."""
         return self._admission.admits(ingress)
 
+    def is_installed(self, ingress: Ingress) -> bool:
+        """Return whether that flow is ovn-controller's."""
+        return self._admission.is_installed(ingress)
+
     def _serves(self, owner: Owner, ingress: Ingress) -> bool:
         return self._admission.admits(ingress) and owner.may_be_on(self._host.chassis_name)
 

@@ -1,0 +1,178 @@
+"""Follows in SB which flows each gateway port has only on its active gateway."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import blake2b
+from typing import NamedTuple
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound.rows import SouthboundRows
+from ovenbird.host.chassis.southbound.source import PROBE_MS, UNRESPONSIVE_S
+from ovenbird.model.cluster import Database, Host
+from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.ovsdb.changes import Change
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
+from ovenbird.plan.gateway_host.forwarding.takeover import (
+    REDIRECT_PREFIX,
+    Takeover,
+    address_sets,
+    cookie_of,
+    is_copyable,
+    redirect_ports,
+)
+from ovenbird.plan.objects import names
+from ovenbird.process.system.keys import tls_of
+from ovenbird.process.tasks import batches, run_together
+
+TABLES = {"Logical_Flow": ("match", "logical_datapath"), "Address_Set": ("name", "addresses")}
+"""No condition of OVSDB can select by a part of the match."""
+BATCH = 2000
+_ONLY_FOR_BFD = names.watch_port("")
+
+
+class _LogicalFlows(NamedTuple):
+    cookies: frozenset[tuple[int, int]] = frozenset()
+    digest: str = ""
+    problem: str = ""
+
+
+class Catalog:
+    """The managed gateway ports of which this host is a member, as last seen in SB."""
+
+    def __init__(self, host: Host, chassis: Chassis, rows: SouthboundRows) -> None:
+        # A standby has a physical flow that sends a router's frames with such an address.
+        self._problem = "this host has `chassis_macs`" if host.chassis_macs else ""
+        self.ports: dict[str, Takeover] = {}
+        self.changed = asyncio.Event()
+        self._chassis = chassis
+        self._client: Client
+        self._rows = rows
+        self._logical: Replica | None = None
+        self._bindings: Replica | None = None
+        self._resident: dict[str, dict[str, Row]] = defaultdict(dict)
+        """Redirect port -> its logical flows."""
+        self._address_sets: dict[str, Row] = {}
+        self._users: dict[str, set[str]] = defaultdict(set)
+        """Address set -> the redirect ports whose digest has included it."""
+        self._known: dict[str, _LogicalFlows] = {}
+        """By redirect port, until they change."""
+        self._since_s: dict[str, float] = {}
+        self._is_reading = True
+
+    @property
+    def is_current(self) -> bool:
+        """Whether SB has just shown that `ports` has all changes. Without SB, nothing is known to be current."""
+        session = self._client.session if self._logical is not None else None
+        is_alive = session is not None and session.connection.silent_s < UNRESPONSIVE_S
+        return is_alive and self._logical is not None and self._logical.synced and not self._is_reading
+
+    def age_s(self, port: str) -> float:
+        """Return for how long a port has had its digest."""
+        return time.monotonic() - self._since_s[port]
+
+    async def run(self) -> None:
+        """Follow SB until cancelled."""
+        await run_together(self._follow_logical_flows, self._follow_bindings)
+
+    async def _follow_logical_flows(self) -> None:
+        self._resident.clear()
+        self._address_sets.clear()
+        self._known.clear()
+        cluster = self._chassis.cluster
+        # On the shared connection, changes of priorities would wait behind the logical flows.
+        remotes, tls = cluster.remotes(Database.SB), tls_of(cluster)
+        self._client = Client(Database.SB.value, remotes, tls=tls, leader_only=False, probe_interval_ms=PROBE_MS)
+        async with self._client, Replica(self._client, TABLES) as self._logical:
+            async for changes in self._logical.changes():
+                self._is_reading, is_relevant = True, changes.initial
+                async for batch in batches(changes.rows, BATCH):
+                    for change in batch:
+                        outdated = self._note_flow(change) if change.table == "Logical_Flow" else self._note_set(change)
+                        for port in outdated:
+                            is_relevant = True
+                            self._known.pop(port, None)
+                self._is_reading = False
+                if is_relevant:
+                    self._update()
+
+    def _note_flow(self, change: Change) -> Iterable[str]:
+        """Return the redirect ports that the change concerns."""
+        before = redirect_ports(change.old["match"]) if change.old else []
+        for port in before:
+            del self._resident[port][change.uuid]
+            if not self._resident[port]:
+                del self._resident[port]
+        if change.new is None:
+            return before
+        for port in (ports := redirect_ports(change.new["match"])):
+            self._resident[port][change.uuid] = change.new
+        return before + ports
+
+    def _note_set(self, change: Change) -> Iterable[str]:
+        if change.old and self._address_sets[change.old["name"]].uuid == change.uuid:
+            del self._address_sets[change.old["name"]]
+        if change.new:
+            self._address_sets[change.new["name"]] = change.new
+        return [port for row in (change.old, change.new) if row for port in self._users.pop(row["name"], ())]
+
+    async def _follow_bindings(self) -> None:
+        tables = "Port_Binding", "Datapath_Binding", "HA_Chassis_Group", "HA_Chassis"
+        async for replica in self._rows.changes(*tables):
+            self._bindings = replica
+            if self._logical is not None:
+                self._client.set_remotes(self._chassis.cluster.remotes(Database.SB))
+            self._update()
+
+    def _update(self) -> None:
+        before, now_s = self.ports, time.monotonic()
+        self.ports = {each.port: each for each in self._read(self._bindings)} if self._bindings else {}
+        self._since_s = {
+            port: self._since_s[port] if port in before and before[port].digest == each.digest else now_s
+            for port, each in self.ports.items()
+        }
+        self.changed.set()
+
+    def _read(self, replica: Replica) -> Iterator[Takeover]:
+        bindings = {row["logical_port"]: row for row in replica.table("Port_Binding").values()}
+        keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
+        for name, order in self._rows.managed_orders().items():
+            port, redirect = bindings.get(name), bindings.get(REDIRECT_PREFIX + name)
+            if not (port and redirect and self._chassis.name in order) or name.endswith(_ONLY_FOR_BFD):
+                continue
+            logical = self._logical_flows(redirect["logical_port"], keys)
+            mac = min(port["mac"], default="").partition(" ")[0].lower()
+            ingress = Ingress(keys[port["datapath"]], port["tunnel_key"], mac)
+            yield Takeover(
+                port=name,
+                ingress=ingress,
+                gateways=tuple(map(self._chassis.host_of, order)),
+                redirect_cookie=cookie_of(redirect.uuid),
+                port_cookie=cookie_of(port.uuid),
+                logical=logical.cookies,
+                digest=_digest(logical.digest, ingress, redirect.uuid, redirect["tunnel_key"]),
+                problem=logical.problem or self._problem,
+            )
+
+    def _logical_flows(self, port: str, keys: Mapping[str, int]) -> _LogicalFlows:
+        if known := self._known.get(port):
+            return known
+        if not (flows := self._resident.get(port, {}).values()):
+            return _LogicalFlows(problem="it has no logical flows yet")
+        for flow in flows:
+            if flow["logical_datapath"] not in keys or not is_copyable(flow["match"]):
+                return _LogicalFlows(problem=f"a logical flow cannot be copied: {flow['match']}")
+        found = sorted((flow.uuid, keys[flow["logical_datapath"]]) for flow in flows)
+        addresses = []
+        for name in sorted({name for flow in flows for name in address_sets(flow["match"])}):
+            self._users[name].add(port)
+            addresses.append(sorted(self._address_sets[name]["addresses"]) if name in self._address_sets else None)
+        self._known[port] = _LogicalFlows(
+            frozenset((cookie_of(uuid), key) for uuid, key in found), _digest(found, addresses)
+        )
+        return self._known[port]
+
+
+def _digest(*values: object) -> str:
+    return blake2b(repr(values).encode(), digest_size=16).hexdigest()

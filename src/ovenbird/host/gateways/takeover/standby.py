@@ -1,0 +1,279 @@
+"""Holds the flows of each router that would come here in an open bundle, and commits it when the router comes.
+
+The flows are deleted as soon as ovn-controller has installed its own, or will not do so.
+"""
+
+import asyncio
+import itertools
+import logging
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.ovn_controller import state
+from ovenbird.host.conntrack.table import UNAVAILABLE
+from ovenbird.host.gateways.announcing.announcer import Announcer
+from ovenbird.host.gateways.takeover.catalog import Catalog
+from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS, LIFETIME_S, Local, bundle_of
+from ovenbird.host.switch.database import root_row
+from ovenbird.host.wire import flow_copies
+from ovenbird.host.wire.bridge_state import OPENFLOW15, group_ids
+from ovenbird.host.wire.bundles import Bundles
+from ovenbird.host.wire.openflow import Connection
+from ovenbird.host.wire.replication_protocol import BROKEN, Channel, FlowCopy, FlowRequest
+from ovenbird.model.cluster import INTEGRATION_BRIDGE
+from ovenbird.model.layout import Layout
+from ovenbird.plan.gateway_host.forwarding.takeover import Takeover, is_active, source_for
+from ovenbird.process.command import run
+from ovenbird.process.daemons import daemon
+from ovenbird.process.tasks import first_of
+
+PREPARED, COMMITTED, WITHDRAWN = "takeover.prepared", "takeover.committed", "takeover.withdrawn"
+POLL_S, BUSY_POLL_S = 2.0, 0.02
+RETRY_S = 30.0
+SECOND_COPY_S = 15.0
+"""Flows are copied again after this time. By then, an ovn-controller has noticed that its SB member hangs."""
+ANSWER_S = 60.0
+PORTS_PER_REQUEST = 100
+MAX_REASONS = 5
+IDLE_TIMEOUT_KEY, IDLE_TIMEOUT_S = "bundle-idle-timeout", 3600
+"""Without this setting, ovs-vswitchd discards an open bundle after 10 s."""
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True, kw_only=True)
+class _Bundle:
+    """Times are monotonic."""
+
+    number: int
+    digest: str
+    groups: Sequence[int] = ()
+    controller: daemon.Running | None
+    """The ovn-controller whose numbers of zones and meters it has."""
+    renew_s: float
+    due_s: float | None = None
+    committed_s: float | None = None
+
+
+class Standby:
+    """Prepares the takeovers of one gateway. `connect` opens a channel to each other one."""
+
+    def __init__(
+        self,
+        chassis: Chassis,
+        layout: Layout,
+        catalog: Catalog,
+        announcer: Announcer,
+        connect: Mapping[str, Callable[[], Awaitable[Channel]]],
+    ) -> None:
+        self._name = chassis.host_of(chassis.name)
+        self._chassis = chassis
+        self._socket = layout.openflow_socket(INTEGRATION_BRIDGE)
+        self._conf_db = layout.ovs_socket
+        self._catalog = catalog
+        self._announcer = announcer
+        self._connect = connect
+        self._numbers, self._groups = itertools.count(1), iter(GROUPS)
+        self._bundles: dict[str, _Bundle] = {}
+        self._refused: dict[str, tuple[str, float, str]] = {}
+        """Port -> the digest with which it could not be prepared, when to try again, and the reason."""
+        self._reported: object = None
+        self._has_news = False
+
+    @property
+    def _sessions(self) -> Mapping[str, bool | None]:
+        return self._chassis.forwarding.seen.sessions or {}
+
+    @property
+    def _is_busy(self) -> bool:
+        return any(each.due_s is not None for each in self._bundles.values())
+
+    async def run(self) -> None:
+        """Run until cancelled, across restarts of ovs-vswitchd."""
+        await self._chassis.settled.wait()
+        while True:
+            with suppress(*UNAVAILABLE):
+                async with Bundles(self._socket) as bridge:
+                    await _delete_leftovers(bridge)
+                    try:
+                        await first_of(bridge.follow(self._on_error), self._prepare(bridge), self._watch(bridge))
+                    finally:  # the open bundles end with the connection
+                        self._drop(bridge, [port for port, each in self._bundles.items() if each.committed_s])
+                        self._bundles.clear()
+            await asyncio.sleep(POLL_S)
+
+    def _on_error(self, number: int) -> None:
+        self._bundles = {port: bundle for port, bundle in self._bundles.items() if bundle.number != number}
+
+    async def _watch(self, bridge: Bundles) -> None:
+        while True:
+            self._catalog.changed.clear()
+            sessions, controller = self._sessions, daemon.find(self._chassis.controller_spec)
+            self._drop(bridge, [port for port, each in self._bundles.items() if self._is_over(port, each, controller)])
+            await self._commit(bridge)
+            if self._is_busy:
+                await asyncio.sleep(BUSY_POLL_S)
+            else:
+                await first_of(self._change_from(sessions), self._catalog.changed.wait())
+
+    async def _change_from(self, sessions: Mapping[str, bool | None]) -> None:
+        await self._chassis.forwarding.until(lambda _: self._sessions != sessions, POLL_S)
+
+    def _is_over(self, port: str, bundle: _Bundle, controller: daemon.Running | None) -> bool:
+        known = self._catalog.ports.get(port)
+        if known is None or (known.digest, controller) != (bundle.digest, bundle.controller):
+            return True
+        has_expired = bundle.due_s is not None and time.monotonic() - bundle.due_s >= LIFETIME_S
+        if has_expired or self._announcer.is_installed(known.ingress):
+            return True
+        return bool(bundle.committed_s and self._sessions) and not is_active(self._name, known.gateways, self._sessions)
+
+    def _drop(self, bridge: Bundles, ports: Sequence[str]) -> None:
+        bundles = [self._bundles.pop(port) for port in ports]
+        for bundle in bundles:
+            if bundle.committed_s is not None:
+                groups = map(flow_copies.delete_group, bundle.groups)
+                bridge.apply((flow_copies.delete_flows(COOKIE | bundle.number), *groups))
+            else:
+                bridge.discard(bundle.number)
+        if times_s := [each.committed_s for each in bundles if each.committed_s is not None]:
+            after_ms = round(1000 * (time.monotonic() - min(times_s)))
+            _log.info(WITHDRAWN, extra={"ports": len(times_s), "after_ms": after_ms})
+
+    async def _commit(self, bridge: Bundles) -> None:
+        decision, now_s = self._chassis.forwarding.decision, time.monotonic()
+        may_serve = decision.may_probe and decision.has_current_flows and self._catalog.is_current
+        # If this gateway has lost all its tunnels, the other sessions fail within one interval of the first.
+        bfd, replies = self._chassis.cluster.bfd, []
+        for port, bundle in self._bundles.items():
+            if bundle.committed_s is not None:
+                continue
+            if not is_active(self._name, self._catalog.ports[port].gateways, self._sessions):
+                bundle.due_s = None
+            elif bundle.due_s is None:
+                bundle.due_s = now_s + bfd.detect_ms / bfd.mult / 1000
+            elif now_s >= bundle.due_s and may_serve:
+                bundle.committed_s = now_s
+                replies.append(bridge.commit(bundle.number))
+        if replies:
+            errors = list(filter(None, await asyncio.gather(*replies)))
+            took_ms = round(1000 * (time.monotonic() - now_s))
+            _log.info(COMMITTED, extra={"ports": len(replies) - len(errors), "took_ms": took_ms, "errors": errors[:1]})
+
+    async def _prepare(self, bridge: Bundles) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)
+            if self._is_busy:
+                continue  # a takeover needs the CPU
+            wanted = {
+                port: source
+                for port, each in self._catalog.ports.items()
+                if (source := source_for(self._name, each.gateways, self._sessions)) in self._connect
+            }
+            by_source = defaultdict[str, list[Takeover]](list)
+            for port in filter(self._is_missing, wanted):
+                by_source[wanted[port]].append(self._catalog.ports[port])
+            for source, ports in by_source.items():
+                asked = ports[:PORTS_PER_REQUEST]
+                try:
+                    await first_of(self._fetch(bridge, source, asked), self._failure_of(source))
+                except (*BROKEN, *UNAVAILABLE) as error:
+                    for each in asked:
+                        self._refuse(each, f"no flows from {source}: {str(error) or 'timed out'}", 2 * POLL_S)
+            self._report(wanted)
+
+    async def _failure_of(self, gateway: str) -> None:
+        await self._chassis.forwarding.until(lambda _: not self._sessions.get(gateway))
+
+    def _is_missing(self, port: str) -> bool:
+        known, now_s = self._catalog.ports[port], time.monotonic()
+        digest, retry_s, _ = self._refused.get(port, ("", 0.0, ""))
+        is_refused = known.problem or (digest == known.digest and now_s < retry_s)
+        is_fresh = port in self._bundles and now_s < self._bundles[port].renew_s
+        # A gateway that has just handed the port over does not have the flows of a standby yet.
+        return not (is_fresh or is_refused or self._announcer.is_installed(known.ingress))
+
+    def _refuse(self, port: Takeover, problem: str, for_s: float = RETRY_S) -> None:
+        self._refused[port.port] = port.digest, time.monotonic() + for_s, problem
+
+    async def _fetch(self, bridge: Bundles, source: str, ports: Sequence[Takeover]) -> None:
+        spec, version = self._chassis.controller_spec, self._chassis.assumptions.internals.version
+        if not self._chassis.assumptions.internals.has_copyable_flows:
+            raise ValueError(f"takeovers are not prepared with OVN {version}")
+        controller, lasts_s = daemon.find(spec), await self._idle_timeout_s() / 2
+        meters = {name: number for number, name in (await state.numbered(spec, "meter")).items()}
+        async with asyncio.timeout(ANSWER_S), Connection(self._socket, OPENFLOW15) as own:
+            with closing(await self._connect[source]()) as channel:
+                await channel.send(FlowRequest(version=version, digests={each.port: each.digest for each in ports}))
+                for port in ports:
+                    copy = await channel.receive()
+                    if not isinstance(copy, FlowCopy) or copy.port != port.port:
+                        raise ValueError("invalid message")
+                    if copy.problem:
+                        self._refuse(port, copy.problem)
+                    elif copy.flows:
+                        cookies = (
+                            (each, port.ingress.datapath_key) for each in (port.redirect_cookie, port.port_cookie)
+                        )
+                        flows = list(map(flow_copies.parse_flow, await flow_copies.describe_flows(own, cookies)))
+                        renew_s = time.monotonic() + (lasts_s if port.port in self._bundles else SECOND_COPY_S)
+                        empty = _Bundle(
+                            number=next(self._numbers), digest=port.digest, controller=controller, renew_s=renew_s
+                        )
+                        await self._load(
+                            bridge, port, empty, copy, Local(flows=flows, meters=meters, free_groups=self._groups)
+                        )
+
+    async def _load(self, bridge: Bundles, port: Takeover, bundle: _Bundle, copy: FlowCopy, local: Local) -> None:
+        """Fill a bundle, and use it instead of the port's earlier one unless that is about to be committed."""
+        try:
+            messages, bundle.groups = bundle_of(port, copy, local, bundle.number)
+        except ValueError as error:
+            self._refuse(port, str(error))
+            return
+        try:
+            if problem := await bridge.load(bundle.number, messages):
+                self._refuse(port, problem)
+            elif (earlier := self._bundles.get(port.port)) is None or earlier.due_s is None:
+                self._drop(bridge, [port.port] if earlier else [])
+                self._bundles[port.port] = bundle
+                self._has_news |= earlier is None
+                self._catalog.changed.set()  # it may be outdated already
+        finally:
+            if self._bundles.get(port.port) is not bundle:
+                bridge.discard(bundle.number)
+
+    async def _idle_timeout_s(self) -> int:
+        """Return the switch's setting, after making one if there is none."""
+        replica = self._chassis.replica
+        root = root_row(replica) if replica is not None else None
+        if root is not None and (value := root["other_config"].get(IDLE_TIMEOUT_KEY, "")).isdecimal() and int(value):
+            return int(value)
+        setting = f"other_config:{IDLE_TIMEOUT_KEY}={IDLE_TIMEOUT_S}"
+        await run("ovs-vsctl", f"--db={self._conf_db}", "set", "Open_vSwitch", ".", setting)
+        return IDLE_TIMEOUT_S
+
+    def _report(self, wanted: Mapping[str, str]) -> None:
+        self._refused = {port: each for port, each in self._refused.items() if port in wanted.keys() - self._bundles}
+        problems = {port: each.problem for port, each in self._catalog.ports.items() if each.problem and port in wanted}
+        problems |= {port: problem for port, (_, _, problem) in self._refused.items()}
+        ready = wanted.keys() & self._bundles
+        report = {
+            "ports": len(ready),
+            "pending": len(wanted.keys() - ready - problems.keys()),
+            "left_to_ovn": len(problems),
+            "reasons": dict(sorted(problems.items())[:MAX_REASONS]),
+        }
+        if self._has_news or report != self._reported:
+            self._reported, self._has_news = report, False
+            _log.info(PREPARED, extra=report)
+
+
+async def _delete_leftovers(bridge: Bundles) -> None:
+    """Delete the flows and groups of an agent that has died during a takeover."""
+    groups = [number for number in await group_ids(bridge) if number in GROUPS]
+    bridge.apply((flow_copies.delete_flows(COOKIE, COOKIE_MASK), *map(flow_copies.delete_group, groups)))

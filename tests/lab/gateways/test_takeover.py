@@ -1,0 +1,157 @@
+"""A standby forwards before its ovn-controller has computed anything, and never with flows that are outdated."""
+
+import contextlib
+from collections.abc import Iterator
+
+import pytest
+from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours
+from tests.lab.labs import Topology, await_healthy
+from tests.waiting import eventually_sync, stays_true
+
+from ovenbird.host.gateways.takeover.standby import COMMITTED, POLL_S, PREPARED
+from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, Partition, PowerOff, Stop, heal
+from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.node import Node
+
+LAB_FILE = """
+gateways: {hold_down_s: 1, longest_hold_down_s: 1, prepare_takeover: true}
+nodes:
+  - {name: c1, roles: [central]}
+  - {name: g1, roles: [gateway]}
+  - {name: g2, roles: [gateway, compute]}
+  - {name: n1, roles: [compute]}
+"""
+FLOATING, DELETED, BALANCER = "172.16.0.11", "172.16.0.12", "172.16.0.13"
+DECLARED = f"""
+- {{kind: ExternalNetwork, name: ext, spec: {{physnet: ext, cidr: 172.16.0.0/24, gateway: {OUTSIDE}}}}}
+- {{kind: Router, name: r, spec: {{external: {{network: ext}}, gateways: {{failback: manual}}}}}}
+- {{kind: Network, name: net, spec: {{cidr: 192.168.201.0/24, router: r}}}}
+- {{kind: Port, name: client, spec: {{network: net}}}}
+- {{kind: Port, name: server, spec: {{network: net}}}}
+- {{kind: Port, name: local, spec: {{network: net}}}}
+- {{kind: FloatingIP, name: server, spec: {{network: ext, port: server, address: {FLOATING}}}}}
+- kind: LoadBalancer
+  name: web
+  spec: {{network: ext, address: {BALANCER}, ports: [{{port: 80, targets: [{{port: client}}]}}]}}
+"""
+HOSTS = {"client": "n1", "server": "n1", "local": "g2"}
+
+
+def prepare(lab: Lab) -> None:
+    site = Site(lab)
+    site.apply(DECLARED)
+    for port, host in HOSTS.items():
+        assert site.cli("port", "attach", port, "--node", host, "--static", "--wait").status == 0
+
+
+pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE, prepare=prepare))]
+
+
+def forwards(site: Site) -> bool:
+    senders = (site.lab.node(HOSTS[port]).workload(port) for port in ("client", "local"))
+    return all(ping(sender, OUTSIDE) for sender in senders) and ping(site.outside, FLOATING)
+
+
+def await_prepared(standby: Node, ports: int = 1, *, since: int = 0) -> None:
+    def is_prepared() -> bool:
+        last = events(standby, PREPARED)[since:][-1:]
+        return [(each["ports"], each["pending"]) for each in last] == [(ports, 1 - ports)]
+
+    eventually_sync(is_prepared, within_s=10)
+
+
+def move_to(site: Site, gateway: str) -> None:
+    """It is refused while the gateway's hold-down after the previous test lasts."""
+    eventually_sync(lambda: site.cli("gateway", "move", "r", "--to", gateway, "--wait").status == 0, within_s=10)
+
+
+@pytest.fixture
+def site(shared_lab: Lab) -> Iterator[Site]:
+    site, standby = Site(shared_lab), shared_lab.node("g2")
+    await_healthy(site.lab)
+    move_to(site, "g2")
+    reports = len(events(standby, PREPARED))
+    move_to(site, "g1")
+    await_prepared(standby, since=reports)
+    eventually_sync(lambda: forwards(site), within_s=10)
+    yield site
+    heal(site.lab)
+    site.lab.up()
+    eventually_sync(lambda: has_nothing_of_ours(standby), within_s=10)
+
+
+@contextlib.contextmanager
+def during(fault: Fault) -> Iterator[None]:
+    fault.inject()
+    try:
+        yield
+    finally:
+        fault.heal()
+
+
+@pytest.mark.parametrize("fault", [pytest.param("power", marks=pytest.mark.ci), "uplink"])
+def test_standby_forwards_while_its_ovn_controller_is_still_computing(site: Site, fault: str) -> None:
+    standby = site.lab.node("g2")
+    assert has_nothing_of_ours(standby)
+    with computing(standby):
+        if fault == "power":
+            PowerOff(lab=site.lab, node="g1").inject()
+        else:
+            LinkDown(lab=site.lab, node="g1", interface="eth1").inject()
+        eventually_sync(lambda: copies(standby), within_s=3)
+        eventually_sync(lambda: forwards(site), within_s=2)
+        refused = site.outside.run(["curl", "-sS", "--max-time", "2", f"http://{BALANCER}"])
+        assert refused.status == 7, "the target has not answered"
+    stays_true(lambda: forwards(site), for_s=2, every_s=0.05)
+    assert has_nothing_of_ours(standby)
+
+
+def test_flows_are_deleted_when_bfd_returns_before_ovn_controller_has_noticed(site: Site) -> None:
+    standby = site.lab.node("g2")
+    with during(Stop(lab=site.lab, node="c1", daemon="agent")), computing(standby):
+        with during(Partition(lab=site.lab, nodes=("g1",), peers=("g2",))):
+            eventually_sync(lambda: copies(standby), within_s=3)
+        eventually_sync(lambda: has_nothing_of_ours(standby), within_s=2)
+    eventually_sync(lambda: forwards(site), within_s=5)
+
+
+def test_standby_that_loses_all_tunnels_commits_nothing(site: Site) -> None:
+    standby = site.lab.node("g2")
+    before = events(standby, COMMITTED)
+    with computing(standby), during(Partition(lab=site.lab, nodes=("g2",))):
+        stays_true(lambda: events(standby, COMMITTED) == before, for_s=3)
+
+
+def test_next_agent_deletes_the_flows_and_groups_of_one_that_has_died(site: Site) -> None:
+    standby = site.lab.node("g2")
+    with computing(standby):
+        PowerOff(lab=site.lab, node="g1").inject()
+        assert any("group(" in flow.actions for flow in eventually_sync(lambda: copies(standby), within_s=3))
+        crash = Kill(lab=site.lab, node="g2", daemon="agent")
+        crash.inject()
+    stays_true(lambda: forwards(site) and copies(standby), for_s=2)
+    crash.heal()
+    eventually_sync(lambda: has_nothing_of_ours(standby), within_s=4)
+    assert forwards(site)
+
+
+def test_floating_ip_that_the_active_gateway_has_kept_after_its_deletion_is_not_revived(site: Site) -> None:
+    active, standby = site.lab.node("g1"), site.lab.node("g2")
+    reports = len(events(standby, PREPARED))
+    site.apply(f"{{kind: FloatingIP, name: gone, spec: {{network: ext, port: client, address: {DELETED}}}}}")
+    await_prepared(standby, since=reports)
+    assert ping(site.outside, DELETED)
+    with computing(active):
+        site.delete(("FloatingIP", "gone"))
+        await_prepared(standby, 0)
+        stays_true(lambda: events(standby, PREPARED)[-1]["ports"] == 0, for_s=2 * POLL_S)
+        with computing(standby), during(Partition(lab=site.lab, nodes=("g1",), peers=("g2",))):
+            stays_true(lambda: has_nothing_of_ours(standby), for_s=2)
+
+
+def test_bundles_of_a_former_ovn_controller_are_replaced(site: Site) -> None:
+    standby = site.lab.node("g2")
+    reports = len(events(standby, PREPARED))
+    Kill(lab=site.lab, node="g2", daemon="ovn-controller").inject()
+    await_prepared(standby, since=reports)
