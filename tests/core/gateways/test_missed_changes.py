@@ -14,6 +14,8 @@ from ovenbird.model.lenient_json import to_json
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.plan.gateway_host.forwarding.returning import Heard, grants_of, ranks_of
 from ovenbird.plan.gateway_host.probes.messages import ROUND_S, Message
+from ovenbird.plan.gateways.order import priorities
+from ovenbird.plan.gateways.values import Gateways, RouterState
 
 BOTH_KINDS = {"r": Router(kind="manual"), "f": Router(kind=FOREIGN)}
 ONCE_FAILED = {
@@ -169,3 +171,15 @@ def test_planned_move_is_undone_if_the_new_gateway_loses_sb_after_the_round_trip
             site.run(0.05)
     assert impaired_s(site.run(60, Faults(no_management=("g2",)))) < 15
     assert served_by(site) == {"g1"}
+
+
+def test_slow_gateway_gets_its_time_from_the_release_of_a_router():
+    gateways = Gateways(healthy_since_s={"g1": 0, "g2": 0})
+    moved = RouterState(
+        name="r", order=("g2", "g1"), eligible=frozenset({"g1", "g2"}), preferred="g2", missed={"g2": ("g1", "g2")}
+    )
+    memory = priorities.FailbackState(changed_s=10)
+    for now_s, active, first in ((11, "g1", "g2"), (14, None, "g2"), (15.9, None, "g2"), (16, None, "g1")):
+        decision = priorities.decide(replace(moved, active=active), memory, gateways, now_s)
+        assert decision.order[0] == first, now_s
+        memory = decision.memory

@@ -54,6 +54,8 @@ class FailbackState:
     """When a partitioned gateway last returned to the group."""
     asked_s: float | None = None
     """Since when a change of the first gateway has been waiting for the hosts that use the router."""
+    unclaimed_s: float | None = None
+    """Since when no gateway of the group claims it. At a large site, the old one needs seconds to release it too."""
     unaware: str = ""
     """A gateway whose move was undone, until it has confirmed that. It counts as healthy for a few more seconds."""
 
@@ -90,6 +92,8 @@ def decide(
     leader = router.order[0]
     memory = _observe(router, memory, now_s)
     router = with_unreported_claim(router, gateways)
+    is_claimed = router.active in router.order and router.active not in gateways.dead
+    memory = replace(memory, unclaimed_s=held_since(memory.unclaimed_s, not is_claimed, now_s))
     if memory.unaware:
         router = replace(router, eligible=router.eligible - {memory.unaware})
     has_traffic, stalled = _has_traffic(router, gateways), stalled_hosts(router, gateways)
@@ -220,8 +224,10 @@ def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_
     """Return another gateway for a router that is not claimed, because its gateway has missed that change."""
     unaware = first_alive(router.order, gateways)
     expected = _choice_of(unaware, router, gateways)
-    is_claimed = router.active in router.order and router.active not in gateways.dead
-    if is_claimed or expected == unaware or now_s - memory.changed_s < UNCLAIMED_S:
+    if memory.unclaimed_s is None or expected == unaware:
+        return None
+    since_s = memory.changed_s if unaware in gateways.without_sb else max(memory.changed_s, memory.unclaimed_s)
+    if now_s - since_s < UNCLAIMED_S:
         return None
     # A healthy gateway may only be slow, and any other that has to take the router over would be as slow.
     others = () if unaware in gateways.healthy_since_s else (*router.order, *sorted(router.eligible))
