@@ -3,13 +3,12 @@
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from ovenbird.host.chassis.southbound.rows import CLAIMED, SouthboundRows
+from ovenbird.host.chassis.southbound.rows import CLAIMED, SouthboundRows, ingress_of
 from ovenbird.host.conntrack.table import Conntrack
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import Replica
-from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.replication.entries import NOTHING, RouterPort, Selection
 
 
@@ -50,11 +49,10 @@ class PortTable:
             port = bindings.get(redirect["options"].get("distributed-port"))
             datapath = replica.table("Datapath_Binding").get(redirect["datapath"])
             if port is not None and datapath is not None and "logical-router" in datapath["external_ids"]:
-                mac = min(port["mac"], default="").partition(" ")[0].lower()
                 yield RouterPort(
                     name=port["logical_port"],
                     router_names=(datapath.uuid, datapath["external_ids"].get("name", "")),
-                    ingress=Ingress(datapath["tunnel_key"], port["tunnel_key"], mac),
+                    ingress=ingress_of(port, datapath["tunnel_key"]),
                     gateways=self._members(replica, redirect["ha_chassis_group"]),
                     is_only_port=per_router[redirect["datapath"]] == 1,
                 )

@@ -85,6 +85,11 @@ class FlowChange:
     """None unless it matches one datapath, one logical port and one destination MAC address."""
     cookie: int = 0
 
+    @property
+    def is_of_ovn(self) -> bool:
+        """Whether ovn-controller installed the flow. Only Ovenbird's cookies are longer than 32 bits."""
+        return not self.cookie >> 32
+
 
 def flow_changes(body: bytes) -> Iterator[FlowChange]:
     """Yield the flow updates in a statistics reply, or nothing if it is not a flow monitor reply."""

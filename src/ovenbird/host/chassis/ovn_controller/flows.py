@@ -78,7 +78,7 @@ class FlowWatch:
             try:
                 while True:
                     changes, _ = await bridge.next_changes()
-                    changes = [each for each in changes if not each.cookie >> 32]  # only ours have long cookies
+                    changes = [each for each in changes if each.is_of_ovn]
                     for each in changes:
                         (self._flows.discard if each.change is Change.GONE else self._flows.add)(each.identity)
                     if self._flows:

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator
 
 from ovenbird.model.cluster import Cluster
 from ovenbird.ovsdb import Client, Replica, Row, Transaction
+from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.gateway_host.forwarding.yielding import Bound
 from ovenbird.plan.objects.rows import OWNER
 from ovenbird.process.tasks import first_of
@@ -34,6 +35,11 @@ KINDS = ("patch", PINNED, "localnet", CLAIMED, "l2gateway", "external")
 WRITE_S = 2.0
 COPY_POLL_S = 0.2
 WHERE = {"Port_Binding": [("type", "==", kind) for kind in KINDS]}
+
+
+def ingress_of(port: Row, datapath_key: int) -> Ingress:
+    """Return what the flow matches that admits frames to the router port of a Port_Binding row."""
+    return Ingress(datapath_key, port["tunnel_key"], min(port["mac"], default="").partition(" ")[0].lower())
 
 
 class SouthboundRows:

@@ -103,7 +103,7 @@ class AdmissionFlows:
         for flow in changes:
             if flow.ingress is None:
                 continue
-            changed, is_of_ovn = True, not flow.cookie >> 32
+            changed, is_of_ovn = True, flow.is_of_ovn
             if flow.change is Change.PRESENT and flow.identity not in self._flows:
                 self._flows[flow.identity] = flow.ingress
                 self._count[flow.ingress] += 1

@@ -8,12 +8,11 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.southbound.rows import SouthboundRows
+from ovenbird.host.chassis.southbound.rows import SouthboundRows, ingress_of
 from ovenbird.host.chassis.southbound.source import PROBE_MS, UNRESPONSIVE_S
 from ovenbird.model.cluster import Database, Host
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.ovsdb.changes import Change
-from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.gateway_host.forwarding.takeover import (
     REDIRECT_PREFIX,
     Takeover,
@@ -142,8 +141,7 @@ class Catalog:
             if not (port and redirect and self._chassis.name in order) or name.endswith(_ONLY_FOR_BFD):
                 continue
             logical = self._logical_flows(redirect["logical_port"], keys)
-            mac = min(port["mac"], default="").partition(" ")[0].lower()
-            ingress = Ingress(keys[port["datapath"]], port["tunnel_key"], mac)
+            ingress = ingress_of(port, keys[port["datapath"]])
             yield Takeover(
                 port=name,
                 ingress=ingress,
