@@ -145,7 +145,8 @@ def test_the_printed_commands_undo_a_delete_and_then_the_rollback(tier: Central,
     assert declared(api) == {}
     redo = run(tier, *undo).err.rpartition("to undo: ovenbird ")[2].split()
     assert (declared(api), attached(api)) == before
-    assert api.get("/v1/events")["events"][0]["text"].startswith(f"rolled back to revision {undo[1]}: created")
+    (rollback,) = run(tier, "events", "--revision", current(api), "-o", "json").json["events"]
+    assert rollback["text"].startswith(f"rolled back to revision {undo[1]}: created")
 
     refused = run(tier, *redo, "-o", "json")
     assert (refused.status, refused.json["error"]["code"]) == (3, "cuts_off_workloads")

@@ -56,10 +56,11 @@ def test_follow_streams_events_and_resumes_after_an_api_restart(
 
 def test_stream_resumes_after_the_last_event_read(api: Client) -> None:
     declare(api, "three", 3)
-    (three, *_) = api.get("/v1/events")["events"]
+    # The controller records its own events at any time, such as its restart by an earlier test.
+    three = next(each for each in api.get("/v1/events")["events"] if each["kind"] == "change")
     declare(api, "four", 4)
     stream = follow(api, since_ms=three["at_ms"], known=[three["id"]], lost=pytest.fail)
-    assert next(stream)["text"] == "created Network/four"
+    assert next(each for each in stream if each["kind"] == "change")["text"] == "created Network/four"
 
 
 def test_refusal_is_recorded_once_with_its_user(tier: Central, api: Client) -> None:
