@@ -394,6 +394,7 @@ class Site:
         host.disk, host.prepared = replace(host.disk, record=promotion.next_record(*host.prepared)), None
         host.acts = host.has_lease = True
         host.standing = ReplicaStatus(term=host.disk.record, is_active=True)
+        host.score = promotion.ACTIVE_SCORE + host.disk.record.number
         self._judge_promotion(name)
 
     # The promises.

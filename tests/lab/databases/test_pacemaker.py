@@ -3,6 +3,7 @@
 Skipped unless Pacemaker is installed, which scripts/test does. `OVENBIRD_FAILOVERS=20` sets the number of failovers.
 """
 
+import fcntl
 import os
 import re
 import shutil
@@ -28,6 +29,7 @@ from ovenbird.install.system_setup import OCF_AGENT
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
+from ovenbird.plan.pacemaker.promotion import ACTIVE_SCORE
 from ovenbird.plan.pacemaker.resources import ADDRESS, DATABASES
 from ovenbird_lab.lab.faults import DiskFull, Fault, Kill, MoveLeader, Partition, PowerOff, StandStill, Stop, snapshot
 from ovenbird_lab.lab.lab import Lab
@@ -386,6 +388,30 @@ def test_former_active_host_is_not_promoted_for_a_score_that_its_agent_has_not_w
     slow_agent.heal()
     node = lab.nodes[eventually_sync(lambda: active(lab), within_s=60, every_s=1)]
     assert node.run(["ovenbird", "get", "network", "late"]).ok
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_promoted_host_outscores_the_former_one_before_its_agent_has_noticed(lab: Lab) -> None:
+    former, successor = active_and_standby(lab)
+    with Host(successor).path(str(Layout().term_file.with_suffix(".lock"))).open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the agent must not be frozen while it holds this lock
+        Stop(lab=lab, node=successor.name, daemon="agent", limit_s=120).inject()
+    PowerOff(lab=lab, node=former.name).inject()
+    eventually_sync(lambda: Host(successor).path(ACTIVE).exists(), within_s=30)
+    query = ["crm_attribute", "--query", "--lifetime=reboot", f"--name={SCORE}", "--quiet"]
+    eventually_sync(lambda: int(successor.run(query).checked().stdout) > ACTIVE_SCORE, within_s=5)
+
+
+@pytest.mark.topology(Topology.of(TWO_HOSTS))
+def test_host_announces_the_end_of_its_lease_while_pacemaker_does_not_monitor_it(lab: Lab) -> None:
+    """Otherwise a promotion that Pacemaker has begun during a restart of Corosync would wait for it, and fail."""
+    former, standby = active_and_standby(lab)
+    query = ["attrd_updater", "--name=ovenbird-databases-role", "--query", f"--node={former.name}"]
+    assert 'value="acts"' in standby.run(query).stdout
+    former.run(["sh", "-c", "kill -STOP $(pidof pacemaker-execd)"]).checked()
+    former.run(["nft", "delete element inet ovenbird_lease held { tcp }"]).checked()
+    eventually_sync(lambda: 'value="free"' in standby.run(query).stdout, within_s=4)
+    assert Host(former).path(ACTIVE).exists(), "it has not waited for the monitor"
 
 
 @pytest.mark.topology(Topology.of(TWO_HOSTS))

@@ -212,7 +212,7 @@ class Promotion:
             with suppress(OvsdbError, OSError):  # a server is still starting; the next check retries
                 for action in step.actions:
                     await self._take(action, step.status.term)
-        await self._publish(step, is_lost=is_lost)
+            await self._publish(step, is_lost=is_lost)  # or a standby's score could replace that of a promotion
         if step.score is not None and not seen.others and not seen.has_majority:
             await self._peers.cancel_wait_for_all()
 
@@ -310,10 +310,11 @@ class Promotion:
         try:
             if last is None:
                 await self._peers.publish_received(self._received)
-            if last is None or step.status != last.status or step.status != self._standing:
+            has_new_score = last is None or last.score != step.score
+            if last is None or has_new_score or step.status != last.status or step.status != self._standing:
                 await self._peers.publish(step.status)
-            if last is None or last.score != step.score:
-                await self._peers.set_score(step.score)
+                await self._peers.set_score(step.score)  # the OCF agent sets both when it promotes
+            if has_new_score:
                 _log.info(SCORE_CHANGED, extra={"score": step.score, "why_not": step.why})
             if is_lost:
                 await self._peers.refresh_cib()

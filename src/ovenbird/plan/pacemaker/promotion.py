@@ -22,7 +22,7 @@ from ovenbird.plan.pacemaker.record import ReplicaStatus, Term, latest_term
 ACTIVE_SCORE = 100
 """Promotion score of the last active host, which may have changes that were not replicated.
 
-While it is active, it adds the number of its term.
+While it is active, it adds the number of its term. The OCF agent has the same value.
 """
 SUCCESSOR_SCORE = 50
 PUBLISHED_TERMS = 10
