@@ -207,6 +207,11 @@ def test_logs_are_cut_to_the_time_of_the_run():
     assert kept.splitlines() == LOG.splitlines()[1:4]
 
 
+def test_log_with_another_format_of_times_is_kept():
+    lines = ["Sep 21 14:13:25.500 c1 pacemaker-controld [43] notice: Quorum acquired\n"]
+    assert list(during(lines, at(0), at(20000))) == lines
+
+
 def test_truncated_log_notes_the_omitted_length():
     text = "".join(f"line {number}\n" for number in range(1000))
     cut = capped(text, 400)

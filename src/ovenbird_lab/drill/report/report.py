@@ -43,7 +43,7 @@ def at_ns(line: str) -> int | None:
 
 def during(lines: Iterable[str], start_ns: int, end_ns: int) -> Iterator[str]:
     """Yield the lines of a period, with a margin of one second on each side."""
-    inside = False
+    inside = True
     for line in lines:
         time_ns = at_ns(line)
         if time_ns is not None:
@@ -64,8 +64,8 @@ def excerpt(log: Path, start_ns: int, end_ns: int) -> str:
     """Return the part of a log that covers a period, or an error note if the log cannot be read.
 
     Two formats are supported: Open vSwitch's `2026-01-31T09:30:00.123Z|...` and the agent's JSON lines with `"at"`. A
-    line without a timestamp, as in a traceback, belongs to the preceding line. Any omission from the middle of a log is
-    marked in place.
+    line without a timestamp, as in a traceback, belongs to the preceding line. A log in another format, such as
+    Pacemaker's, is not limited to the period. Any omission from the middle of a log is marked in place.
     """
     try:
         with log.open(errors="replace") as lines:
