@@ -4,6 +4,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import time
 from collections.abc import AsyncIterator
 
@@ -32,6 +33,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Transaction
+from ovenbird.plan.gateways.health import readiness
 from ovenbird.plan.gateways.order import waiting_moves
 from ovenbird.plan.gateways.order.rebalance import Move
 
@@ -244,6 +246,26 @@ async def test_handover_holds_the_old_gateway_and_the_senders_until_each_step_is
     assert set(asked) == {gateway}, "g1 has not confirmed that it stopped announcing"
     await say(service, "silent", gateway)
     await eventually(lambda: not asked, within_s=15)
+
+
+async def test_old_gateway_that_is_still_computing_an_earlier_change_is_paused_too(
+    service: ControllerService, chassis: Chassis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await begin_nb(service)
+    await declare(service, r1="{failback: manual}")
+    await chassis.claim(BINDING.format("r1"), "g1")
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
+    monkeypatch.setattr(readiness, "BEHIND_S", 0.1)
+    await chassis.confirm("g1", 0)
+    await eventually(lambda: service.gateways.observe()[0].healthy_since_s.keys() == {"g2"}, within_s=15)
+    await GatewayOperations(service).move("r1", "g2")
+    earlier_numbers = itertools.cycle((-1, 0))
+
+    async def is_paused() -> bool:
+        await chassis.confirm("g1", next(earlier_numbers))
+        return [name for name, _ in service.store.state.handovers] == ["g1"]
+
+    await eventually(is_paused, within_s=5)
 
 
 async def test_next_controller_deletes_the_requests_of_an_interrupted_move(dbs: Databases) -> None:

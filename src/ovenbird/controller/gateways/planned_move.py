@@ -171,7 +171,8 @@ class PlannedMove:
         request = time.time_ns() // 1_000_000
         # A gateway that takes over a port must not be paused.
         taking = {move.after for move in moves}
-        losing = {name for name in {move.before for move in moves} - taking if self._view.readiness(name).healthy}
+        old = {name: self._view.readiness(name) for name in {move.before for move in moves} - taking}
+        losing = {name for name, readiness in old.items() if readiness.healthy or readiness.is_only_behind}
         senders = self._view.senders({move.router for move in moves}) - taking - losing
         senders -= self._view.unreachable().keys()
         new = dict.fromkeys((*losing, *senders), request)
