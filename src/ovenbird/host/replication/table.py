@@ -45,6 +45,7 @@ class PortTable:
         bindings = {row["logical_port"]: row for row in replica.table("Port_Binding").values()}
         redirects = [row for row in bindings.values() if row["type"] == CLAIMED]
         per_router = Counter(row["datapath"] for row in redirects)
+        orders = self._rows.orders()
         for redirect in redirects:
             port = bindings.get(redirect["options"].get("distributed-port"))
             datapath = replica.table("Datapath_Binding").get(redirect["datapath"])
@@ -53,12 +54,6 @@ class PortTable:
                     name=port["logical_port"],
                     router_names=(datapath.uuid, datapath["external_ids"].get("name", "")),
                     ingress=ingress_of(port, datapath["tunnel_key"]),
-                    gateways=self._members(replica, redirect["ha_chassis_group"]),
+                    gateways=tuple(map(self._names.host, orders.get(port["logical_port"], ()))),
                     is_only_port=per_router[redirect["datapath"]] == 1,
                 )
-
-    def _members(self, replica: Replica, uuid: str) -> tuple[str, ...]:
-        group, chassis = replica.table("HA_Chassis_Group").get(uuid), replica.table("Chassis")
-        members = filter(None, map(replica.table("HA_Chassis").get, group["ha_chassis"] if group else ()))
-        ranked = [(-row["priority"], chassis[row["chassis"]]["name"]) for row in members if row["chassis"] in chassis]
-        return tuple(self._names.host(name) for _, name in sorted(ranked))
