@@ -160,6 +160,7 @@ nav:
   - Explanation:
       - explanation/architecture.md
       - explanation/failover.md
+      - explanation/prepared-takeover.md
       - explanation/neighbors.md
       - explanation/databases-down.md
       - explanation/connection-replication.md

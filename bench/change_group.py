@@ -26,7 +26,7 @@ from pathlib import Path
 from bench.growth_plot import growth_plot
 from bench.line import Goal, print_line
 
-from ovenbird.host.wire.openflow import Change, Connection
+from ovenbird.host.openflow.connection import Change, Connection
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.plan.objects.names import port_group

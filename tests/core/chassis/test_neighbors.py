@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from ovenbird.host.wire.neighbor_flows import COOKIE, is_known_layout
+from ovenbird.host.openflow.neighbor_flows import COOKIE, is_known_layout
 from ovenbird.plan.chassis import neighbors as plan
 from ovenbird.plan.chassis.neighbors import MacBinding, Neighbor, RouterPort, due, to_keep, to_restore, to_share
 

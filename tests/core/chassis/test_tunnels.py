@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.host.wire.tunnel_probe import reply_in, request
+from ovenbird.host.openflow.tunnel_probe import reply_in, request
 from ovenbird.model.reports.sections import TunnelFault, TunnelsReport
 from ovenbird.plan.chassis import tunnels
 from ovenbird.plan.gateways.snapshot import answers_probes

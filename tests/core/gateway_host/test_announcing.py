@@ -4,8 +4,8 @@ import struct
 from ipaddress import IPv6Address
 from itertools import pairwise
 
+from ovenbird.host.openflow.connection import Change, flow_changes
 from ovenbird.host.wire.icmpv6 import frame
-from ovenbird.host.wire.openflow import Change, flow_changes
 from ovenbird.plan.gateway_host.announcing.schedule import (
     OFFSETS_S,
     RECENT_S,

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from ovenbird.host.wire import flow_copies
+from ovenbird.host.openflow import flow_copies
 from ovenbird.plan.gateway_host.forwarding.takeover import is_active, is_copyable, redirect_ports, source_for
 
 HERE = 'is_chassis_resident("cr-r_ext")'

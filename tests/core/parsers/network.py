@@ -8,13 +8,14 @@ from tests.core.parsers.parser import Parser, edited, text
 from tests.core.parsers.playback import played
 
 from ovenbird.host.bgp.bird import PROTOCOLS, send_command
+from ovenbird.host.openflow import conntrack_messages, tunnel_probe
+from ovenbird.host.openflow.connection import Connection, flow_changes
 from ovenbird.host.switch.link import concerns_interfaces
-from ovenbird.host.wire import arp_probe, conntrack_messages, conntrack_netlink, echo, tunnel_probe
+from ovenbird.host.wire import arp_probe, conntrack_netlink, echo
 from ovenbird.host.wire import replication_protocol as protocol
 from ovenbird.host.wire.echo import arrival_filters, reply_filters
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 from ovenbird.host.wire.ip_packet import ETHERNET, frame
-from ovenbird.host.wire.openflow import Connection, flow_changes
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.model.reports.connectivity import Echo
 from ovenbird.plan.conntrack.entries import parse_entries

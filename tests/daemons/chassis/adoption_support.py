@@ -12,8 +12,8 @@ import pytest
 from tests.waiting import eventually_sync, is_listening
 
 from ovenbird.host.adoption import existing_ovn
+from ovenbird.host.openflow.connection import ANY_OPENFLOW
 from ovenbird.host.switch import daemons
-from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.layout import Layout
 
 ROOT = ("Open_vSwitch", ".")

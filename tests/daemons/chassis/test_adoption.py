@@ -29,8 +29,8 @@ from ovenbird.cli.hosts.adoption import Adopter, finish_adoption
 from ovenbird.host.adoption import take_over
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.startup_gate import FlowBlock, StartupGate
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.switch.database import DATABASE, TABLES, transaction_of, view_of
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout

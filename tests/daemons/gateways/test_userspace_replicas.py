@@ -9,8 +9,8 @@ from tests.replication_pair import Gateway
 from tests.waiting import eventually
 
 from ovenbird.host.conntrack.userspace import UserspaceConntrack
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.replication.installer import History, Installer
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.host.wire.replication_protocol import Round, Update
 from ovenbird.plan.conntrack.entries import TCP, UDP, Ends, Entry
 from ovenbird.plan.replication.entries import DNAT, line_of

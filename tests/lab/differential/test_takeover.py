@@ -33,18 +33,15 @@ def test_committed_flows_equal_those_of_ovn_controller(bench: Bench, sites: list
             heal(bench.lab)
 
 
-def redirect_ports(bench: Bench) -> dict[str, int]:
-    """Return the cookie of each gateway port that carries traffic, and that needs no flow to be removed."""
-    negated = " ".join(re.findall(r"!is_chassis_resident\S*", " ".join(logical_flows(bench).values())))
-    rows = bench.sb("Port_Binding", "_uuid", "logical_port", where=["type=chassisredirect"])
-    ports = {f'"{row["logical_port"]}"': int(row["_uuid"][:8], 16) for row in rows}
-    return {port: cookie for port, cookie in ports.items() if port not in negated and "__watch" not in port}
-
-
-def logical_flows(bench: Bench) -> dict[int, str]:
-    """Return the matches by cookie. A standby keeps its flows for the errors of the tunnel to the active gateway."""
-    rows = bench.sb("Logical_Flow", "_uuid", "match")
-    return {int(row["_uuid"][:8], 16): row["match"] for row in rows if "flags.tunnel_rx == 1" not in row["match"]}
+def redirect_ports(bench: Bench) -> set[str]:
+    """Return the gateway ports that carry traffic, and that need no flow to be removed."""
+    # A standby keeps its flows for the errors of the tunnel to the active gateway.
+    matches = (row["match"] for row in bench.sb("Logical_Flow", "match") if "flags.tunnel_rx == 1" not in row["match"])
+    negated = " ".join(re.findall(r"!is_chassis_resident\S*", " ".join(matches)))
+    ports = (
+        f'"{row["logical_port"]}"' for row in bench.sb("Port_Binding", "logical_port", where=["type=chassisredirect"])
+    )
+    return {port for port in ports if port not in negated and "__watch" not in port}
 
 
 def compare(bench: Bench) -> None:
@@ -73,7 +70,7 @@ def compare(bench: Bench) -> None:
     # All that differs must be in the bundles, unless it belongs to a port that is left to ovn-controller.
     rows = [*bench.sb("Logical_Flow", "_uuid", "match"), *bench.sb("Port_Binding", "_uuid", "logical_port")]
     texts = {int(row["_uuid"][:8], 16): row.get("match") or f'"{row["logical_port"]}"' for row in rows}
-    others = {text for text in texts.values() if text.startswith('"cr-')} - ports.keys()
+    others = {text for text in texts.values() if text.startswith('"cr-')} - ports
     others |= {name.replace('"cr-', '"') for name in others} | {"flags.tunnel_rx == 1"}
     left = {cookie for cookie, text in texts.items() if any(name in text for name in others)}
     for standby, had, ours in zip(standbys, before, committed, strict=True):

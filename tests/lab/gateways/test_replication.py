@@ -220,8 +220,8 @@ def test_drain_whose_old_gateway_never_answers_is_not_taken_for_a_failover(site:
 
 FILL = """
 import asyncio, pathlib
-from ovenbird.host.wire.conntrack_messages import commit
-from ovenbird.host.wire.openflow import Connection
+from ovenbird.host.openflow.conntrack_messages import commit
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.plan.conntrack.entries import UDP, Ends, Entry
 
 async def fill():

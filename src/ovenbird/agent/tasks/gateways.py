@@ -133,7 +133,7 @@ def gateway_tasks(
         return found
     table = PortTable(Conntrack(chassis, layout), rows, announcer, cluster.chassis_names)
     receiver = Receiver(cluster, host, tls, chassis, table)
-    tasks |= {"replication-ports": table.run, "replication-receiver": receiver.run}
+    tasks["replication-receiver"] = receiver.run
     if cluster.gateways.prepare_takeover:
         catalog = Catalog(host, chassis, rows)
         peers = {each.name: partial(connect, cluster, tls, host, each) for each in cluster.hosts}
@@ -142,6 +142,7 @@ def gateway_tasks(
         tasks |= {"takeover-catalog": catalog.run, "takeover": standby.run}
     if not cluster.replicates_connections:
         return found
+    tasks["replication-ports"] = table.run
     sender = Sender(cluster, host, tls, chassis, table, marks.changes)
     replication = Section({"replication-sender": sender.run}, lambda facts: replace(facts, replication=sender.report()))
     return replace(found, sections=(addresses, replication), is_copying=sender.is_awaited)

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
+from ovenbird.host.openflow.connection import ANY_OPENFLOW
 from ovenbird.host.switch.database import DATABASE
-from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout

@@ -15,7 +15,7 @@ from typing import Any
 from ovenbird.host.adoption import existing_ovn
 from ovenbird.host.adoption.existing_ovn import OVN_DATABASES
 from ovenbird.host.host_network import networkd
-from ovenbird.host.wire.openflow import ANY_OPENFLOW
+from ovenbird.host.openflow.connection import ANY_OPENFLOW
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout

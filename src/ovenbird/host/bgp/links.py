@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.host.bgp.route_table import change_routes, read_routes
-from ovenbird.host.wire.openflow import change_flows
+from ovenbird.host.openflow.connection import change_flows
 from ovenbird.model.cluster import provider_bridge
 from ovenbird.model.layout import Layout
 from ovenbird.plan.bgp.routes import RULES_FROM, RoutedNetwork, changes, rules

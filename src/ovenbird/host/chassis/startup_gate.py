@@ -23,8 +23,8 @@ from dataclasses import dataclass, replace
 
 from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.chassis.ipsec_hold import IpsecHold
+from ovenbird.host.openflow.connection import ANY_OPENFLOW
 from ovenbird.host.switch.database import remote_address, remote_chassis, root_row
-from ovenbird.host.wire.openflow import ANY_OPENFLOW
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

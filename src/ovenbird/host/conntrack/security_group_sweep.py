@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import COMMAND_S, RETRY_S, UNAVAILABLE, Conntrack, sweep_when_due
+from ovenbird.host.openflow.connection import CT_MARK_MASKED, REG0_MASKED
+from ovenbird.host.openflow.conntrack_messages import flush_zone
 from ovenbird.host.switch.megaflows import purge_stale_megaflows
-from ovenbird.host.wire.conntrack_messages import flush_zone
-from ovenbird.host.wire.openflow import CT_MARK_MASKED, REG0_MASKED
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.capabilities import ACL_HINT_BITS, INGRESS_TABLE
 from ovenbird.plan.chassis.assumptions import Feature

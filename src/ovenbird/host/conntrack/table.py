@@ -9,7 +9,7 @@ from itertools import batched
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.kernel import KernelConntrack
 from ovenbird.host.conntrack.userspace import UserspaceConntrack
-from ovenbird.host.wire.openflow import Connection, Message
+from ovenbird.host.openflow.connection import Connection, Message
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout

@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 
-from ovenbird.host.wire.conntrack_messages import commit, establish, flush, set_blocked
-from ovenbird.host.wire.openflow import Message
+from ovenbird.host.openflow.connection import Message
+from ovenbird.host.openflow.conntrack_messages import commit, establish, flush, set_blocked
 from ovenbird.model.errors import Unavailable
 from ovenbird.plan.conntrack.entries import ICMP6, Entry, parse_entries
 

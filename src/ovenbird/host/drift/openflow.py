@@ -12,8 +12,8 @@ from ovenbird.host.chassis.chassis import SWITCH_REPAIRED, Chassis
 from ovenbird.host.chassis.ovn_controller import state
 from ovenbird.host.chassis.ovn_controller.flows import FIRST_TABLE
 from ovenbird.host.conntrack.table import UNAVAILABLE
-from ovenbird.host.wire import bridge_state
-from ovenbird.host.wire.openflow import Connection, own_changes_s
+from ovenbird.host.openflow import bridge_state
+from ovenbird.host.openflow.connection import Connection, own_changes_s
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import HostFinding

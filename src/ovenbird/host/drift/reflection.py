@@ -10,7 +10,7 @@ import logging
 from contextlib import closing, suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.openflow import try_flows
+from ovenbird.host.openflow.connection import try_flows
 from ovenbird.host.wire.reflection import ReturnedFrames, SentFrames
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError

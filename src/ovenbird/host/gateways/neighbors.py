@@ -10,9 +10,9 @@ import time
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.rows import CLAIMED, PINNED
 from ovenbird.host.chassis.southbound.source import Southbound
+from ovenbird.host.openflow.connection import Connection
+from ovenbird.host.openflow.neighbor_flows import message
 from ovenbird.host.tunnels.checks import tunnel_ports
-from ovenbird.host.wire.neighbor_flows import message
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

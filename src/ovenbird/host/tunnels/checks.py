@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.openflow.connection import change_flows
+from ovenbird.host.openflow.tunnel_probe import ProbeConnection, flows
 from ovenbird.host.switch.database import per_version, tunnel_interfaces
 from ovenbird.host.switch.underlay import find_interface
-from ovenbird.host.wire.openflow import change_flows
-from ovenbird.host.wire.tunnel_probe import ProbeConnection, flows
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout

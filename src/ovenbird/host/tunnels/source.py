@@ -10,9 +10,9 @@ from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.startup_gate import GENEVE_PORT
+from ovenbird.host.openflow.connection import Connection, change_flows, match_cookie, match_source
 from ovenbird.host.switch.database import remote_addresses, tunnel_interfaces, view_of
 from ovenbird.host.switch.underlay import interfaces_with_address
-from ovenbird.host.wire.openflow import Connection, change_flows, match_cookie, match_source
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Replica

@@ -1,1 +1,1 @@
-"""Frames and OpenFlow messages."""
+"""Frames, netlink messages and the protocol between gateways."""

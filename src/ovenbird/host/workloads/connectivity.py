@@ -12,9 +12,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.openflow.connection import THROUGH_TABLES, Connection
 from ovenbird.host.tunnels.checks import check_tunnels
 from ovenbird.host.wire.echo import MIN_PING_BYTES, EchoListener, arrival_filters, reply_filters, request
-from ovenbird.host.wire.openflow import THROUGH_TABLES, Connection
 from ovenbird.host.workloads.requests import RequestHandler
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError

@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import BATCH, UNAVAILABLE, Conntrack
+from ovenbird.host.openflow.connection import CONTROLLER, PACKET_OUT, packet_out
 from ovenbird.host.switch.megaflows import purge_stale_megaflows
 from ovenbird.host.wire.arp_probe import Target, request
-from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, packet_out
 from ovenbird.host.wire.replication_protocol import BROKEN, MAX_MESSAGE_BYTES, Channel, Result, Round, Update, connect
 from ovenbird.model.cluster import MIGRATION_PORT, Host, Role
 from ovenbird.model.errors import Unavailable

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import UNAVAILABLE, Conntrack
+from ovenbird.host.openflow.connection import CONTROLLER, PACKET_OUT, THROUGH_TABLES, Message, packet_out
 from ovenbird.host.wire.arp_probe import Target, request
-from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, THROUGH_TABLES, Message, packet_out
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.objects.rows import HAS_BALANCERS

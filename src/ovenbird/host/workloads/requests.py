@@ -13,7 +13,7 @@ from ovenbird.model.records.marks import agent_conditions, all_marks
 from ovenbird.model.records.requests import FlowCountReport, FlowCountRequest, HostRequest, read_request
 from ovenbird.ovsdb import Client, Replica
 lazy from ovenbird.host.chassis.chassis import Chassis
-lazy from ovenbird.host.wire.openflow import Connection
+lazy from ovenbird.host.openflow.connection import Connection
 
 TABLES = {"Cluster": ("marks",), "Record": ("key", "value"), "Request": ("key", "value")}
 

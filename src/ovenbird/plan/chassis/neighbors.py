@@ -69,7 +69,7 @@ def to_share(bindings: Iterable[MacBinding], ports: Mapping[str, RouterPort], si
 
 
 def _neighbor(binding: MacBinding, port: RouterPort, since_ms: int) -> Neighbor | None:
-    # An IPv6 binding of the router's own address would match all its packets (`host.wire.neighbor_flows`).
+    # An IPv6 binding of the router's own address would match all its packets (`host.openflow.neighbor_flows`).
     if {binding.address, binding.mac} & {word.partition("/")[0] for word in port.addresses.lower().split()}:
         return None
     try:

@@ -32,7 +32,7 @@ from tests.lab.labs import Topology, or_skip
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
-from ovenbird.host.wire.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
+from ovenbird.host.openflow.neighbor_flows import COOKIE, LEASE_S, LOCAL_COOKIE, SHARED_COOKIE
 from ovenbird.plan.capabilities import Internals
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
 from ovenbird.process.daemons.supervisor import DAEMON_START_FAILED

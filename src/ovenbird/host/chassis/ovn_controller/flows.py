@@ -5,7 +5,7 @@ import time
 from contextlib import suppress
 
 from ovenbird.host.chassis.ovn_controller import state
-from ovenbird.host.wire.openflow import Change, Connection
+from ovenbird.host.openflow.connection import Change, Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

@@ -9,8 +9,8 @@ import time
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.ovn_controller.assumptions import Assumptions
-from ovenbird.host.wire.neighbor_flows import LEASE_S, flows, is_known_layout
-from ovenbird.host.wire.openflow import change_flows
+from ovenbird.host.openflow.connection import change_flows
+from ovenbird.host.openflow.neighbor_flows import LEASE_S, flows, is_known_layout
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout

@@ -95,6 +95,12 @@ def _server(name: str, database: str, stem: str, layout: Layout, options: tuple[
     )
 
 
+def client_of_any_member(cluster: Cluster) -> Client:
+    """Return a client of SB that soon notices a member that hangs."""
+    remotes, tls = cluster.remotes(Database.SB), tls_of(cluster)
+    return Client(Database.SB.value, remotes, tls=tls, leader_only=False, probe_interval_ms=PROBE_MS)
+
+
 async def omit_gateway(remote: str, name: str) -> bool:
     """Take one chassis, or none, out of the HA chassis groups of a copy, and return whether that changed anything.
 
@@ -203,14 +209,12 @@ class Southbound:
 
     async def run(self) -> None:
         """Manage the SB connection until cancelled."""
-        remotes = self._cluster.remotes(Database.SB)
-        name = Database.SB.value
         async with contextlib.AsyncExitStack() as stack:
             self._members = members = self.shared
             if self._is_gateway:
-                own = Client(name, remotes, tls=tls_of(self._cluster), leader_only=False, probe_interval_ms=PROBE_MS)
-                self._members = members = await stack.enter_async_context(own)
-                self._relayed = await stack.enter_async_context(Client(name, [self._relay_remote], leader_only=False))
+                self._members = members = await stack.enter_async_context(client_of_any_member(self._cluster))
+                relayed = Client(Database.SB.value, [self._relay_remote], leader_only=False)
+                self._relayed = await stack.enter_async_context(relayed)
             group = await stack.enter_async_context(asyncio.TaskGroup())
             if self._is_gateway:
                 group.create_task(self._run_relay(members))

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from ovenbird.host.wire.openflow import Change, Connection, FlowChange
+from ovenbird.host.openflow.connection import Change, Connection, FlowChange
 from ovenbird.model.errors import Unavailable
 from ovenbird.plan.capabilities import INGRESS_TABLE
 from ovenbird.plan.gateway_host.announcing.schedule import Ingress

@@ -18,8 +18,8 @@ from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.gateways.announcing.admission_flows import AdmissionFlows
 from ovenbird.host.gateways.announcing.bridge_rules import BridgeRules
 from ovenbird.host.gateways.announcing.confirmation import NextHopConfirmation
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.wire.icmpv6 import frame
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout

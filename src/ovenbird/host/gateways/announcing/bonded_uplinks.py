@@ -15,8 +15,8 @@ from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateways.announcing.admission_flows import AdmissionFlows
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.wire.icmpv6 import frame
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Host, Role
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout

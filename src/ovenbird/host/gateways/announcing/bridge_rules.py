@@ -21,7 +21,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Set
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.openflow import change_flows, try_flows
+from ovenbird.host.openflow.connection import change_flows, try_flows
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

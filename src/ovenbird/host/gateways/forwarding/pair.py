@@ -16,7 +16,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
-from ovenbird.host.wire.openflow import change_flows
+from ovenbird.host.openflow.connection import change_flows
 from ovenbird.host.wire.routed_beacon import ALIVE, RoutedBeacons
 from ovenbird.host.wire.vlan_beacon import ETHERTYPE, PeerSocket
 from ovenbird.model.addresses import derived_mac

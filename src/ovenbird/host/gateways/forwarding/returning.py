@@ -6,7 +6,8 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.peers import Peers
-from ovenbird.plan.gateway_host.forwarding.returning import Orders, Ranks, grants_of, ranks_of
+from ovenbird.plan.gateway_host.forwarding.orders import Orders
+from ovenbird.plan.gateway_host.forwarding.returning import Ranks, grants_of, ranks_of
 from ovenbird.process.tasks import run_together
 
 POLL_S = 0.05

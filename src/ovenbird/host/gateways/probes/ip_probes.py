@@ -14,8 +14,8 @@ from contextlib import AsyncExitStack
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.checks import GatewayHealthChecks
+from ovenbird.host.openflow.connection import THROUGH_TABLES, Connection
 from ovenbird.host.wire import ip_probe
-from ovenbird.host.wire.openflow import THROUGH_TABLES, Connection
 from ovenbird.host.wire.packet_socket import Link
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Unavailable

@@ -17,8 +17,8 @@ from ovenbird.host.chassis.southbound.rows import SouthboundRows
 from ovenbird.host.chassis.southbound.source import Southbound
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.probes.uplink_probes import UplinkProbes
+from ovenbird.host.openflow.connection import LOCAL, Connection
 from ovenbird.host.wire.arp_probe import BROADCAST, AllReplies, Target, request
-from ovenbird.host.wire.openflow import LOCAL, Connection
 from ovenbird.model.cluster import Database, Host
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout

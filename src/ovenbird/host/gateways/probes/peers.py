@@ -1,6 +1,6 @@
 """Uses a gateway's tunnels to sample their loss, and to exchange messages with the other gateways (ADR 0048).
 
-Both rely on the flows of `host.wire.tunnel_probe`, so they need no port in a firewall and no central host.
+Both rely on the flows of `host.openflow.tunnel_probe`, so they need no port in a firewall and no central host.
 """
 
 import asyncio
@@ -14,8 +14,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.openflow.tunnel_probe import ProbeConnection
 from ovenbird.host.tunnels.checks import tunnel_ports
-from ovenbird.host.wire.tunnel_probe import ProbeConnection
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

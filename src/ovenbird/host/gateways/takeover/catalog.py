@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound.rows import SouthboundRows, ingress_of
-from ovenbird.host.chassis.southbound.source import PROBE_MS, UNRESPONSIVE_S
+from ovenbird.host.chassis.southbound.source import UNRESPONSIVE_S, client_of_any_member
 from ovenbird.model.cluster import Database, Host
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.ovsdb.changes import Change
@@ -22,7 +22,6 @@ from ovenbird.plan.gateway_host.forwarding.takeover import (
     redirect_ports,
 )
 from ovenbird.plan.objects import names
-from ovenbird.process.system.keys import tls_of
 from ovenbird.process.tasks import batches, run_together
 
 TABLES = {"Logical_Flow": ("match", "logical_datapath"), "Address_Set": ("name", "addresses")}
@@ -79,10 +78,8 @@ class Catalog:
         self._resident.clear()
         self._address_sets.clear()
         self._known.clear()
-        cluster = self._chassis.cluster
         # On the shared connection, changes of priorities would wait behind the logical flows.
-        remotes, tls = cluster.remotes(Database.SB), tls_of(cluster)
-        self._client = Client(Database.SB.value, remotes, tls=tls, leader_only=False, probe_interval_ms=PROBE_MS)
+        self._client = client_of_any_member(self._chassis.cluster)
         async with self._client, Replica(self._client, TABLES) as self._logical:
             async for changes in self._logical.changes():
                 self._is_reading, is_relevant = True, changes.initial

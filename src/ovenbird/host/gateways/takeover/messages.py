@@ -4,9 +4,9 @@ from base64 import b64decode
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from ovenbird.host.wire import flow_copies
-from ovenbird.host.wire.flow_copies import Flow
-from ovenbird.host.wire.openflow import Message
+from ovenbird.host.openflow import flow_copies
+from ovenbird.host.openflow.connection import Message
+from ovenbird.host.openflow.flow_copies import Flow
 from ovenbird.host.wire.replication_protocol import FlowCopy
 from ovenbird.plan.gateway_host.forwarding.takeover import Takeover
 
@@ -58,10 +58,8 @@ def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tupl
 def _physical(port: Takeover, theirs: Sequence[Flow], ours: Sequence[Flow]) -> list[Flow]:
     """Return the flows that deliver the packets for the redirect port here, instead of through a tunnel."""
     with_zones = [flow for flow in ours if flow.cookie == port.port_cookie and theirs and flow.table == theirs[0].table]
-    if len(theirs) != 1 or len(with_zones) != 1:
-        raise ValueError("its physical flows have an unknown form")
     to_tunnels = [flow for flow in ours if flow.cookie == port.redirect_cookie]
-    if any(flow.table != theirs[0].table - 1 for flow in to_tunnels):
+    if len(theirs) != 1 or len(with_zones) != 1 or any(flow.table != theirs[0].table - 1 for flow in to_tunnels):
         raise ValueError("its physical flows have an unknown form")
     hiding = (flow_copies.bypassing(flow, theirs[0].table) for flow in to_tunnels)
     return [flow_copies.with_zones_of(theirs[0], with_zones[0]), *hiding]

@@ -7,9 +7,9 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.ovn_controller import state
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.takeover.catalog import Catalog
-from ovenbird.host.wire import flow_copies
-from ovenbird.host.wire.bridge_state import OPENFLOW15
-from ovenbird.host.wire.openflow import Connection
+from ovenbird.host.openflow import flow_copies
+from ovenbird.host.openflow.bridge_state import OPENFLOW15
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.wire.replication_protocol import MAX_MESSAGE_BYTES, Channel, FlowCopy, FlowRequest
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
@@ -30,15 +30,14 @@ class Provider:
 
     async def answer(self, channel: Channel, request: FlowRequest) -> None:
         """Send one `FlowCopy` for each port. Raises one of `BROKEN`, `OvsdbError` or `Unavailable`."""
-        controller = self._chassis.controller_spec
-        settled = {port for port, digest in request.digests.items() if self._has(port, digest)}
         if request.version != (version := self._chassis.assumptions.internals.version):
             for port in request.digests:
                 await channel.send(FlowCopy(port=port, problem=f"the active gateway has OVN {version}"))
             return
+        settled = {port for port, digest in request.digests.items() if self._has(port, digest)}
         if settled and not await self._has_processed_sb():
             settled = set()
-        meters = await state.numbered(controller, "meter") if settled else {}
+        meters = await state.numbered(self._chassis.controller_spec, "meter") if settled else {}
         async with Connection(self._socket, OPENFLOW15) as bridge:
             for port, digest in request.digests.items():
                 copy = FlowCopy(port=port)

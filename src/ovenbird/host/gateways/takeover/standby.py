@@ -18,11 +18,11 @@ from ovenbird.host.conntrack.table import UNAVAILABLE
 from ovenbird.host.gateways.announcing.announcer import Announcer
 from ovenbird.host.gateways.takeover.catalog import Catalog
 from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS, LIFETIME_S, Local, bundle_of
+from ovenbird.host.openflow import flow_copies
+from ovenbird.host.openflow.bridge_state import OPENFLOW15, group_ids
+from ovenbird.host.openflow.bundles import Bundles
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.switch.database import root_row
-from ovenbird.host.wire import flow_copies
-from ovenbird.host.wire.bridge_state import OPENFLOW15, group_ids
-from ovenbird.host.wire.bundles import Bundles
-from ovenbird.host.wire.openflow import Connection
 from ovenbird.host.wire.replication_protocol import BROKEN, Channel, FlowCopy, FlowRequest
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
@@ -82,7 +82,6 @@ class Standby:
         self._refused: dict[str, tuple[str, float, str]] = {}
         """Port -> the digest with which it could not be prepared, when to try again, and the reason."""
         self._reported: object = None
-        self._has_news = False
 
     @property
     def _sessions(self) -> Mapping[str, bool | None]:
@@ -241,7 +240,8 @@ class Standby:
             elif (earlier := self._bundles.get(port.port)) is None or earlier.due_s is None:
                 self._drop(bridge, [port.port] if earlier else [])
                 self._bundles[port.port] = bundle
-                self._has_news |= earlier is None
+                if earlier is None:  # it may replace one that was dropped since the last report
+                    self._reported = None
                 self._catalog.changed.set()  # it may be outdated already
         finally:
             if self._bundles.get(port.port) is not bundle:
@@ -268,8 +268,8 @@ class Standby:
             "left_to_ovn": len(problems),
             "reasons": dict(sorted(problems.items())[:MAX_REASONS]),
         }
-        if self._has_news or report != self._reported:
-            self._reported, self._has_news = report, False
+        if report != self._reported:
+            self._reported = report
             _log.info(PREPARED, extra=report)
 
 

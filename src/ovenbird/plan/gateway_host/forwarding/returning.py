@@ -8,7 +8,7 @@ for which ports it does not outrank it. These messages pass the tunnels before B
 lacks SB, it gives way to each live one that has newer priorities and outranks it.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
@@ -18,6 +18,7 @@ from zlib import crc32
 
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.plan.gateway_host.forwarding.isolation import ABSENT_S, Isolation
+from ovenbird.plan.gateway_host.forwarding.orders import Orders, outranking
 
 FILTER_BITS = 2048
 """If two ports share a bit, a gateway may answer for one of them too early, as it does in stock OVN."""
@@ -26,9 +27,6 @@ PAGE_BITS, PAGE_HASHES, PAGES = 4096, 4, 8
 PORTS_PER_PAGE = 64
 CLAIM_S = 2.0
 """How long ovn-controller may take to install a router's flows after the first tunnel has recovered."""
-
-Orders = Mapping[str, Sequence[str]]
-"""Gateway port -> its gateways, by descending priority."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,7 +110,7 @@ class Heard:
 def grants_of(sender: str, recipient: str, orders: Orders) -> Grants:
     """Return the ports for which a gateway does not outrank another one."""
     listed = ((port, order) for port, order in orders.items() if recipient in order)
-    return Grants(frozenset(port for port, order in listed if sender not in order[: order.index(recipient)]))
+    return Grants(frozenset(port for port, order in listed if sender not in outranking(recipient, order)))
 
 
 def ranks_of(gateway: str, orders: Orders, ports: Mapping[Announcement, str], heard: Mapping[str, Heard]) -> Ranks:
@@ -121,7 +119,7 @@ def ranks_of(gateway: str, orders: Orders, ports: Mapping[Announcement, str], he
     for address, port in ports.items():
         order = orders.get(port, ())
         if gateway in order:
-            above[address] = frozenset(order[: order.index(gateway)])
+            above[address] = frozenset(outranking(gateway, order))
     granted: dict[str, frozenset[Announcement] | None] = dict.fromkeys(heard)
     overruled = {}
     for peer, received in heard.items():

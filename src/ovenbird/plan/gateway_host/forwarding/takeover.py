@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from ovenbird.plan.gateway_host.announcing.schedule import Ingress
+from ovenbird.plan.gateway_host.forwarding.orders import outranking
 
 REDIRECT_PREFIX = "cr-"
 _RESIDENT = re.compile(r'is_chassis_resident\("([^"]*)"\)')
@@ -61,15 +62,11 @@ def cookie_of(uuid: str) -> int:
 
 def source_for(gateway: str, order: Sequence[str], sessions: Mapping[str, bool | None]) -> str:
     """Return the gateway whose failure would make this one active, or ""."""
-    alive = [peer for peer in _above(gateway, order) if sessions.get(peer)]
+    alive = [peer for peer in outranking(gateway, order) if sessions.get(peer)]
     return alive[0] if len(alive) == 1 else ""
 
 
 def is_active(gateway: str, order: Sequence[str], sessions: Mapping[str, bool | None]) -> bool:
     """Return whether ovn-controller will make a gateway the active one. It never does without a live BFD session."""
-    is_first = gateway in order and all(sessions.get(peer) is False for peer in _above(gateway, order))
+    is_first = gateway in order and all(sessions.get(peer) is False for peer in outranking(gateway, order))
     return is_first and any(sessions.values())
-
-
-def _above(gateway: str, order: Sequence[str]) -> Sequence[str]:
-    return order[: order.index(gateway)] if gateway in order else ()

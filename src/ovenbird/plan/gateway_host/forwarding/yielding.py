@@ -7,8 +7,10 @@ An uplink that passes no IP packets is *blocked*. That is weaker evidence than a
 target that replies. It therefore counts only without SB, and a blocked gateway may still take over from a dead one.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+
+from ovenbird.plan.gateway_host.forwarding.orders import Orders, outranking
 
 CONTROLLER_S = 1.0
 """How long a controller may take to move the routers."""
@@ -119,10 +121,10 @@ class Yield:
     """When it returned because no other gateway could serve any longer."""
 
 
-def first_among(gateway: str, heard: frozenset[str], orders: Mapping[str, Sequence[str]]) -> frozenset[str]:
+def first_among(gateway: str, heard: frozenset[str], orders: Orders) -> frozenset[str]:
     """Return the gateway ports for which no live gateway has a higher priority than this one."""
     listed = ((port, order) for port, order in orders.items() if gateway in order)
-    return frozenset(port for port, order in listed if heard.isdisjoint(order[: order.index(gateway)]))
+    return frozenset(port for port, order in listed if heard.isdisjoint(outranking(gateway, order)))
 
 
 def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) -> Yield:

@@ -2,8 +2,8 @@
 
 import struct
 
+from ovenbird.host.openflow.connection import CONTROLLER, NICIRA, PACKET_OUT, VENDOR, Message, packet_out_with
 from ovenbird.host.wire import ip_packet
-from ovenbird.host.wire.openflow import CONTROLLER, NICIRA, PACKET_OUT, VENDOR, Message, packet_out_with
 from ovenbird.plan.conntrack.entries import TCP, UDP, Ends, Entry
 
 _FLUSH_ZONE, _FLUSH = 29, 32

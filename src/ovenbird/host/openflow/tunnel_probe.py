@@ -9,7 +9,7 @@ import os
 import struct
 from collections.abc import Collection, Mapping
 
-from ovenbird.host.wire.openflow import CONTROLLER, Connection, match_cookie
+from ovenbird.host.openflow.connection import CONTROLLER, Connection, match_cookie
 from ovenbird.host.wire.vlan_beacon import ALL_GROUPS
 
 COOKIE = 0x6F76656E70726F62

@@ -8,8 +8,8 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from ovenbird.host.wire.bridge_state import MULTIPART, records
-from ovenbird.host.wire.openflow import DATAPATH, NICIRA, Connection, Message
+from ovenbird.host.openflow.bridge_state import MULTIPART, records
+from ovenbird.host.openflow.connection import DATAPATH, NICIRA, Connection, Message, match_fields
 
 FLOW_MOD, GROUP_MOD = 14, 15
 _FLOWS, _GROUPS = 1, 7
@@ -44,10 +44,7 @@ class Flow:
 
     def is_in(self, datapath: int) -> bool:
         """Return whether it applies only to one logical datapath."""
-        wanted, at = struct.pack("!IQ", DATAPATH, datapath), 0
-        while at < len(self.match) and not self.match.startswith(wanted, at):
-            at += 4 + self.match[at + 3]
-        return at < len(self.match)
+        return match_fields(self.match).get(DATAPATH) == datapath.to_bytes(8)
 
 
 async def describe_flows(bridge: Connection, wanted: Iterable[tuple[int, int]]) -> list[bytes]:

@@ -5,8 +5,8 @@ import struct
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from ovenbird.host.wire.bridge_state import OPENFLOW15
-from ovenbird.host.wire.openflow import ERROR, Connection, Message, framed
+from ovenbird.host.openflow.bridge_state import OPENFLOW15
+from ovenbird.host.openflow.connection import ERROR, Connection, Message, framed
 
 _CONTROL, _ADD = 33, 34
 _CLOSE, _COMMIT, _DISCARD = 2, 4, 6

@@ -8,7 +8,7 @@ neighbor's, and the destination address holds the tunnel keys of the router port
 import struct
 from collections.abc import Iterable
 
-from ovenbird.host.wire.openflow import CONTROLLER, PACKET_OUT, Message, packet_out_with
+from ovenbird.host.openflow.connection import CONTROLLER, PACKET_OUT, Message, packet_out_with
 from ovenbird.plan.capabilities import NEIGHBOR_FOUND
 from ovenbird.plan.chassis.neighbors import LIFETIME_S, MAX_BINDINGS, Neighbor
 

@@ -3,7 +3,7 @@
 import struct
 from collections.abc import Iterable, Iterator
 
-from ovenbird.host.wire.openflow import NICIRA, NORMAL, Connection
+from ovenbird.host.openflow.connection import NICIRA, NORMAL, Connection
 
 OPENFLOW15 = 6
 """The version that ovn-controller needs on br-int."""

@@ -111,14 +111,19 @@ def flow_changes(body: bytes) -> Iterator[FlowChange]:
         at += length
 
 
-def _ingress(match: bytes) -> Ingress | None:
-    at = 0
-    fields: dict[int, bytes] = {}
+def match_fields(match: bytes) -> dict[int, bytes]:
+    """Return the values of a match's NXM or OXM fields, by their headers."""
+    at, fields = 0, {}
     while at + 4 <= len(match):
         (header,) = struct.unpack_from("!I", match, at)
         length = header & 0xFF
         fields[header] = match[at + 4 : at + 4 + length]
         at += 4 + length
+    return fields
+
+
+def _ingress(match: bytes) -> Ingress | None:
+    fields = match_fields(match)
     if not fields.keys() >= {DATAPATH, _INPORT, _ETHERNET_DESTINATION}:
         return None
     mac = fields[_ETHERNET_DESTINATION].hex(":")

@@ -1,0 +1,1 @@
+"""OpenFlow connections to the bridges, and their messages."""
