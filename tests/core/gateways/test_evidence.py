@@ -31,7 +31,6 @@ HELD = "its tunnels are blocked until it has its flows and sees the other gatewa
         ({}, {"registered": frozenset({"g1"})}, False, "not registered in SB"),
         ({}, {"registered": None}, None, "cannot be ruled out: not registered in SB"),
         ({}, {"confirms": {"g2": False}}, False, "has not confirmed the latest NB changes (nb_cfg)"),
-        ({"held": True}, {"confirms": {"g2": False}}, False, "has not confirmed the latest NB changes (nb_cfg)"),
         ({}, {"confirms": {}}, None, "cannot be ruled out: has not confirmed the latest NB changes (nb_cfg)"),
         ({}, {"reports": {}}, None, "no heartbeat from its agent"),
         ({"daemons": RUNNING | {"ovs-vswitchd": DaemonReport(alive=False)}}, {}, False, NOT_RUNNING),
@@ -48,8 +47,7 @@ def test_status_says_why_a_gateway_is_not_ready(facts, seen, healthy, why):
     room.facts["g2"] = facts
     room.snapshot = lambda complete=room.snapshot: replace(complete(), **seen)
     room.run(6)
-    is_only_behind = seen == {"confirms": {"g2": False}} and not facts
-    assert room.state.readiness.statuses["g2"] == Readiness(healthy=healthy, why=why, is_only_behind=is_only_behind)
+    assert room.state.readiness.statuses["g2"] == Readiness(healthy=healthy, why=why)
 
 
 def test_peers_outvote_a_gateways_last_report():

@@ -257,6 +257,7 @@ async def test_old_gateway_that_is_still_computing_an_earlier_change_is_paused_t
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
     monkeypatch.setattr(readiness, "BEHIND_S", 0.1)
     await chassis.confirm("g1", 0)
+    await chassis.report("g1", controller="unknown")
     await eventually(lambda: service.gateways.observe()[0].healthy_since_s.keys() == {"g2"}, within_s=15)
     await GatewayOperations(service).move("r1", "g2")
     earlier_numbers = itertools.cycle((-1, 0))

@@ -27,7 +27,7 @@ from ovenbird.controller.store.fence import begin_in_store
 from ovenbird.controller.store.records import handover_uuid
 from ovenbird.controller.store.store import Store
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateways.health.checks import has_failed_check
+from ovenbird.plan.gateways.health.checks import has_failed_check, has_failed_controller
 from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.process.tasks import first_of
 
@@ -79,6 +79,8 @@ class PlannedMove:
         self._is_urgent = asyncio.Event()
         self._resumed: frozenset[str] = frozenset()
         """The hosts that the previous move paused."""
+        self._late: frozenset[str] = frozenset()
+        """The new gateways of the previous move, if they have not confirmed its flows in time."""
         self._resumed_s = self._renewed_s = -math.inf
         self._cleaned_epoch: int | None = None
         """The epoch in which no request is left over from another controller, or from a failed write."""
@@ -134,6 +136,7 @@ class PlannedMove:
         await first_of(steps, self._renew_pauses(), self._is_urgent.wait())
         await self._release(self._held.keys())
         self._resumed, self._resumed_s = paused, time.monotonic()
+        self._late = frozenset(move.after for move in moves if NEW_GATEWAYS in pending)
         took_ms = round(1000 * (time.monotonic() - began_s))
         self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=pending)
 
@@ -169,12 +172,13 @@ class PlannedMove:
     async def _pause_hosts(self, moves: Collection[Move]) -> frozenset[str]:
         """Pause the old gateways and the senders, wait for confirmation or a timeout, and return the senders."""
         request = time.time_ns() // 1_000_000
-        # A gateway that takes over a port must not be paused.
-        taking = {move.after for move in moves}
-        old = {name: self._view.readiness(name) for name in {move.before for move in moves} - taking}
-        losing = {name for name, readiness in old.items() if readiness.healthy or readiness.is_only_behind}
-        senders = self._view.senders({move.router for move in moves}) - taking - losing
-        senders -= self._view.unreachable().keys()
+        # A gateway that takes over a port must not be paused, nor one that may still be installing the previous move.
+        installing = (name for name in self._late if not self._view.readiness(name).healthy)
+        exempt = {*(move.after for move in moves), *installing, *self._view.unreachable()}
+        # One that is too busy to count as healthy would still drop what the paused senders send to it.
+        failed = {name for name, facts in self._view.reports().items() if has_failed_controller(facts.fitness)}
+        losing = {move.before for move in moves} - exempt - failed
+        senders = self._view.senders({move.router for move in moves}) - exempt - losing
         new = dict.fromkeys((*losing, *senders), request)
         if not await self._write(new, ()):
             return frozenset()

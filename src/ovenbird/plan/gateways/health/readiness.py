@@ -58,8 +58,6 @@ class Readiness:
     """None if unknown."""
     why: str = ""
     """Why it is unhealthy or unknown."""
-    is_only_behind: bool = False
-    """Whether it would be healthy if it had confirmed nb_cfg. At a large site, a few recomputes take that long."""
 
 
 def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readiness:
@@ -82,10 +80,9 @@ def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Rea
     else:
         evidence.append((None, NO_HEARTBEAT))
 
-    unmet_count = sum(not holds for holds, _ in evidence)
     for holds, why in evidence:
         if holds is False:
-            return Readiness(healthy=False, why=why, is_only_behind=keeps_up is False and unmet_count == 1)
+            return Readiness(healthy=False, why=why)
     for holds, why in evidence:
         if holds is None:
             return Readiness(healthy=None, why=why if why == NO_HEARTBEAT else f"cannot be ruled out: {why}")
