@@ -143,22 +143,24 @@ class Promotion:
             marker, began_s = self._copies.handover, time.monotonic()
             while marker == self._copies.handover and marker != self._received:
                 with suppress(OvenbirdError, OvsdbError):
-                    if await self._copies.has_handover(marker):
-                        await self._confirm_handover(marker)
+                    if await self._copies.has_handover(marker) and await self._confirm_handover(marker):
                         break
                 waited_s = time.monotonic() - began_s
                 if waited_s > HANDOVER_S:
                     self._received = marker
                 await asyncio.sleep(min(HANDOVER_POLL_S + waited_s / 10, CHECK_INTERVAL_S))
 
-    async def _confirm_handover(self, marker: str) -> None:
-        """Prepare the next term first, because the promotion follows at once."""
+    async def _confirm_handover(self, marker: str) -> bool:
+        """Prepare the next term first, because the promotion follows at once. Return False while a check does that."""
         self._nb_position = await self._copies.nb_position()
         with _locked_record(self._layout) as record:
-            if record is not None and self._layout.databases_next_term.exists():
+            if record is None:
+                return False
+            if self._layout.databases_next_term.exists():
                 self._prepare_term(record)
         await self._peers.publish_received(marker)
         self._received = marker
+        return True
 
     async def _keep_checking(self) -> None:
         last_error = ""
