@@ -10,6 +10,7 @@ from tests.lab.guest_events import shell
 from tests.waiting import complete_lines
 
 from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS
+from ovenbird.host.openflow.flow_copies import UNUSED_TABLE
 from ovenbird_lab.lab.node import Node
 
 OFCTL = "ovs-ofctl -O OpenFlow15 --no-stats --no-names"
@@ -39,11 +40,15 @@ def flows(node: Node) -> dict[Flow, int]:
 
 
 def copies(node: Node) -> set[Flow]:
+    return {flow for flow in own_flows(node) if flow.table != UNUSED_TABLE}
+
+
+def own_flows(node: Node) -> set[Flow]:
     return {flow for flow, cookie in flows(node).items() if cookie & COOKIE_MASK == COOKIE}
 
 
 def has_nothing_of_ours(node: Node) -> bool:
-    return not copies(node) and not any(number in GROUPS for number in groups(node))
+    return not own_flows(node) and not any(number in GROUPS for number in groups(node))
 
 
 def events(node: Node, name: str) -> list[dict[str, Any]]:

@@ -5,11 +5,12 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.site import OUTSIDE, Site, ping
-from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours
+from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours, own_flows
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync, stays_true
 
-from ovenbird.host.gateways.takeover.standby import COMMITTED, POLL_S, PREPARED
+from ovenbird.host.gateways.takeover.messages import LIFETIME_S
+from ovenbird.host.gateways.takeover.standby import COMMITTED, POLL_S, PREPARED, SECOND_COPY_S
 from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, Partition, PowerOff, Stop, heal
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
@@ -134,6 +135,19 @@ def test_next_agent_deletes_the_flows_and_groups_of_one_that_has_died(site: Site
     crash.heal()
     eventually_sync(lambda: has_nothing_of_ours(standby), within_s=4)
     assert forwards(site)
+
+
+def test_flows_last_from_the_commit_of_an_old_bundle_and_expire_without_the_agent(site: Site) -> None:
+    standby = site.lab.node("g2")
+    stays_true(lambda: has_nothing_of_ours(standby), for_s=SECOND_COPY_S + 2 * POLL_S + LIFETIME_S, every_s=5)
+    with computing(standby):
+        PowerOff(lab=site.lab, node="g1").inject()
+        eventually_sync(lambda: copies(standby), within_s=3)
+        crash = Kill(lab=site.lab, node="g2", daemon="agent")
+        crash.inject()
+        stays_true(lambda: forwards(site), for_s=LIFETIME_S / 3, every_s=1)
+        eventually_sync(lambda: not own_flows(standby), within_s=LIFETIME_S, every_s=1)
+    crash.heal()
 
 
 def test_floating_ip_that_the_active_gateway_has_kept_after_its_deletion_is_not_revived(site: Site) -> None:

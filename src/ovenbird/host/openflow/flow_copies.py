@@ -12,6 +12,7 @@ from ovenbird.host.openflow.bridge_state import MULTIPART, records
 from ovenbird.host.openflow.connection import DATAPATH, NICIRA, Connection, Message, match_fields
 
 FLOW_MOD, GROUP_MOD = 14, 15
+UNUSED_TABLE = 253
 _FLOWS, _GROUPS = 1, 7
 _ADD, _DELETE_GROUP, _DELETE = 0, 2, 3
 _ANY, _ALL_TABLES, _WHOLE_COOKIE = 0xFFFFFFFF, 0xFF, (1 << 64) - 1
@@ -19,6 +20,8 @@ _DESCRIPTION = struct.Struct("!4xBxH8xQ2xH")
 """ofp_flow_desc: table, priority, cookie, and the length of the match that follows."""
 _FLOW_MOD = struct.Struct("!QQBBHHHIII4x")
 """Cookie, its mask, table, command, idle and hard timeout, priority, buffer, output port and group."""
+_LEARN, _LEARN_SUBTYPE, _DELETE_LEARNED = struct.Struct("!HHIH6xQHB5x"), 16, 2
+"""nx_action_learn without fields: its header, cookie, flags and table."""
 _NO_CONJUNCTION = struct.pack("!II", 0x00014A04, 0)
 _APPLY_ACTIONS, _GROUP, _SET_FIELD, _EXPERIMENTER = 4, 22, 25, 0xFFFF
 _RESUBMIT, _CONTROLLER, _CLONE, _METER_PROPERTY = 14, 37, 42, 5
@@ -119,7 +122,21 @@ def bypassing(flow: Flow, table: int) -> Flow:
     return replace(flow, priority=flow.priority + 1, actions=resubmit)
 
 
-def add_flow(flow: Flow, cookie: int, lifetime_s: int) -> Message:
+def expiry(cookie: int, tables: Iterable[int]) -> Flow:
+    """Return a flow that no packet reaches. When it is removed, the switch deletes those with a cookie in these tables.
+
+    That is the effect of `learn(delete_learned)` (ovs-actions(7)). The flows of a bundle cannot have their own hard
+    timeout, because it would count from when they were put into the bundle.
+    """
+    learning = (
+        _LEARN.pack(_EXPERIMENTER, _LEARN.size, NICIRA, _LEARN_SUBTYPE, cookie, _DELETE_LEARNED, table)
+        for table in tables
+    )
+    match = struct.pack("!IQ", DATAPATH, cookie)
+    return Flow(table=UNUSED_TABLE, priority=0, cookie=cookie, match=match, actions=b"".join(learning))
+
+
+def add_flow(flow: Flow, cookie: int, lifetime_s: int = 0) -> Message:
     """Return the message that adds a copy of a flow."""
     head = _FLOW_MOD.pack(cookie, 0, flow.table, _ADD, 0, lifetime_s, flow.priority, _ANY, _ANY, _ANY)
     instruction = struct.pack("!HH4x", _APPLY_ACTIONS, 8 + len(flow.actions)) + flow.actions

@@ -3,6 +3,7 @@
 from base64 import b64decode
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from ovenbird.host.openflow import flow_copies
 from ovenbird.host.openflow.connection import Message
@@ -28,8 +29,17 @@ class Local:
     free_groups: Iterator[int]
 
 
-def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tuple[list[Message], list[int]]:
-    """Return the messages, and the groups that they add. Raises ValueError if the port must be left to OVN."""
+class Content(NamedTuple):
+    """The messages of a bundle, and what they add."""
+
+    messages: Sequence[Message]
+    groups: Sequence[int]
+    expiry: Message
+    """It is sent with the commit, and makes the flows expire after `LIFETIME_S`."""
+
+
+def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> Content:
+    """Return the content of a bundle. Raises ValueError if the port must be left to OVN."""
     flows = [flow_copies.parse_flow(b64decode(each)) for each in copy.flows]
     described = [b64decode(each) for each in copy.groups]
     groups = {flow_copies.group_number(each): next(local.free_groups) for each in described}
@@ -51,8 +61,10 @@ def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tupl
     logical = [flow for flow in flows if flow.cookie != port.redirect_cookie]
     physical = _physical(port, [flow for flow in flows if flow.cookie == port.redirect_cookie], local.flows)
     messages = [flow_copies.add_group(each, groups) for each in described]
-    messages += (flow_copies.add_flow(flow, COOKIE | number, LIFETIME_S) for flow in (*logical, *physical))
-    return messages, list(groups.values())
+    cookie, added = COOKIE | number, (*logical, *physical)
+    messages += (flow_copies.add_flow(flow, cookie) for flow in added)
+    expiry = flow_copies.expiry(cookie, {flow.table for flow in added})
+    return Content(messages, list(groups.values()), flow_copies.add_flow(expiry, cookie, LIFETIME_S))
 
 
 def _physical(port: Takeover, theirs: Sequence[Flow], ours: Sequence[Flow]) -> list[Flow]:

@@ -21,7 +21,7 @@ from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS
 from ovenbird.host.openflow import flow_copies
 from ovenbird.host.openflow.bridge_state import OPENFLOW15, group_ids
 from ovenbird.host.openflow.bundles import Bundles
-from ovenbird.host.openflow.connection import Connection
+from ovenbird.host.openflow.connection import Connection, Message
 from ovenbird.host.switch.database import root_row
 from ovenbird.host.wire.replication_protocol import BROKEN, Channel, FlowCopy, FlowRequest
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
@@ -51,7 +51,8 @@ class _Bundle:
 
     number: int
     digest: str
-    groups: Sequence[int] = ()
+    groups: Sequence[int]
+    expiry: Message
     controller: daemon.Running | None
     """The ovn-controller whose numbers of zones and meters it has."""
     renew_s: float
@@ -157,6 +158,7 @@ class Standby:
                 bundle.due_s = now_s + bfd.detect_ms / bfd.mult / 1000
             elif now_s >= bundle.due_s and may_serve:
                 bundle.committed_s = now_s
+                bridge.apply([bundle.expiry])
                 replies.append(bridge.commit(bundle.number))
         if replies:
             errors = list(filter(None, await asyncio.gather(*replies)))
@@ -220,20 +222,29 @@ class Standby:
                         )
                         flows = list(map(flow_copies.parse_flow, await flow_copies.describe_flows(own, cookies)))
                         renew_s = time.monotonic() + (lasts_s if port.port in self._bundles else SECOND_COPY_S)
-                        empty = _Bundle(
-                            number=next(self._numbers), digest=port.digest, controller=controller, renew_s=renew_s
-                        )
-                        await self._load(
-                            bridge, port, empty, copy, Local(flows=flows, meters=meters, free_groups=self._groups)
-                        )
+                        local = Local(flows=flows, meters=meters, free_groups=self._groups)
+                        await self._load(bridge, port, copy, local, controller=controller, renew_s=renew_s)
 
-    async def _load(self, bridge: Bundles, port: Takeover, bundle: _Bundle, copy: FlowCopy, local: Local) -> None:
+    async def _load(
+        self,
+        bridge: Bundles,
+        port: Takeover,
+        copy: FlowCopy,
+        local: Local,
+        *,
+        controller: daemon.Running | None,
+        renew_s: float,
+    ) -> None:
         """Fill a bundle, and use it instead of the port's earlier one unless that is about to be committed."""
+        number = next(self._numbers)
         try:
-            messages, bundle.groups = bundle_of(port, copy, local, bundle.number)
+            messages, groups, expiry = bundle_of(port, copy, local, number)
         except ValueError as error:
             self._refuse(port, str(error))
             return
+        bundle = _Bundle(
+            number=number, digest=port.digest, groups=groups, expiry=expiry, controller=controller, renew_s=renew_s
+        )
         try:
             if problem := await bridge.load(bundle.number, messages):
                 self._refuse(port, problem)
