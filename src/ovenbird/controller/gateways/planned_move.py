@@ -169,13 +169,19 @@ class PlannedMove:
                 for _ in range(2):
                     await self._view.wait_confirmed(hosts, await self._bump_nb_cfg(left_s), timeout_s=left_s)
 
+    def _installing(self) -> set[str]:
+        """Return the busy gateways that may lack the flows of routers that have just come to them."""
+        busy = {name for name in self._view.names if not self._view.readiness(name).healthy}
+        if not self._view.unreachable().keys().isdisjoint(self._view.names):
+            return busy  # by a failover
+        return busy & self._late if time.monotonic() - self._resumed_s < RECOMPUTE_TIMEOUT_S else set()
+
     async def _pause_hosts(self, moves: Collection[Move]) -> frozenset[str]:
         """Pause the old gateways and the senders, wait for confirmation or a timeout, and return the senders."""
         request = time.time_ns() // 1_000_000
-        # A gateway that takes over a port must not be paused, nor one that may still be installing the previous move.
-        installing = (name for name in self._late if not self._view.readiness(name).healthy)
-        exempt = {*(move.after for move in moves), *installing, *self._view.unreachable()}
-        # One that is too busy to count as healthy would still drop what the paused senders send to it.
+        # A gateway that takes over a port must not be paused.
+        exempt = {*(move.after for move in moves), *self._installing(), *self._view.unreachable()}
+        # An old one that is too busy to count as healthy would still drop what the paused senders send to it.
         failed = {name for name, facts in self._view.reports().items() if has_failed_controller(facts.fitness)}
         losing = {move.before for move in moves} - exempt - failed
         senders = self._view.senders({move.router for move in moves}) - exempt - losing
