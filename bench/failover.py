@@ -21,7 +21,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from bench.changes_go_on import exit_on_sigterm
-from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.sites import SITES, Site, port_name, upstream_of
 from tests.lab.gateways.takeover_support import events
@@ -29,6 +28,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.gateways.takeover.standby import PREPARED
+from ovenbird.process.procfs import main_ticks
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
 from ovenbird_lab.drill.record.outage import largest
@@ -132,7 +132,7 @@ def await_rest(lab: Lab) -> None:
     readings = []
 
     def is_at_rest() -> bool:
-        readings.append(sum(process_counters(pid)[0] for pid in pids))
+        readings.append(sum(map(main_ticks, pids)) / os.sysconf("SC_CLK_TCK"))
         return len(readings) > 2 and readings[-1] - readings[-3] < 0.4
 
     eventually_sync(is_at_rest, within_s=READY_S, every_s=1)
