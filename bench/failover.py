@@ -117,6 +117,7 @@ def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
     counts = carried(lab)
     busiest = max(_may_fail(layout), key=counts.__getitem__)
     if counts[busiest] < sum(counts.values()):
+        await_rest(lab)  # a drain is refused while the other gateway is still computing the new site
         for other in counts.keys() - {busiest}:
             drain(lab, other)
         for other in counts.keys() - {busiest}:
