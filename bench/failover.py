@@ -13,6 +13,7 @@ It needs root, and prints one JSON line for each site, layout and event, in mill
 """
 
 import argparse
+import contextlib
 import json
 import os
 import statistics
@@ -28,6 +29,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.gateways.takeover.standby import PREPARED
+from ovenbird.model.errors import Refused
 from ovenbird.process.procfs import main_ticks
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
@@ -100,7 +102,15 @@ def carried(lab: Lab) -> dict[str, int]:
 
 def drain(lab: Lab, gateway: str) -> None:
     """Return when the gateway has no routers."""
-    Client(lab.central_sockets()).post("/v1/gateways/drain", {"node": gateway})
+
+    def is_accepted() -> bool:
+        """A drain is refused while no other gateway is known to be healthy, as during long recomputes."""
+        with contextlib.suppress(Refused):
+            Client(lab.central_sockets()).post("/v1/gateways/drain", {"node": gateway})
+            return True
+        return False
+
+    eventually_sync(is_accepted, within_s=READY_S / 10, every_s=1)
     eventually_sync(lambda: not carried(lab)[gateway], within_s=READY_S, every_s=2)
 
 
@@ -117,7 +127,6 @@ def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
     counts = carried(lab)
     busiest = max(_may_fail(layout), key=counts.__getitem__)
     if counts[busiest] < sum(counts.values()):
-        await_rest(lab)  # a drain is refused while the other gateway is still computing the new site
         for other in counts.keys() - {busiest}:
             drain(lab, other)
         for other in counts.keys() - {busiest}:
