@@ -1,6 +1,7 @@
 """BIRD's control socket, tested against a local BIRD without a responding neighbor."""
 
 import asyncio
+import math
 import signal
 import subprocess
 import time
@@ -65,12 +66,27 @@ def test_new_configuration_is_loaded_and_a_bad_one_is_rejected_with_its_line(
     assert any(text.startswith("n2 ") for _, text in asked(socket, PROTOCOLS))
 
 
-def test_busy_bird_is_waited_for(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
+@pytest.fixture
+def many_routes(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
+    """BIRD needs 0.5 s to read them on an idle machine, and any time on a busy one."""
     routes = "".join(f"route {IPv4Address('10.0.0.0') + at}/32 blackhole;\n" for at in range(400_000))
     (tmp_path / "bird.conf").write_text(f"{CONFIGURATION}protocol static {{ ipv4; {routes} }}", encoding="ascii")
+
+
+@pytest.mark.usefixtures("many_routes")
+def test_busy_bird_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ovenbird.host.bgp.bird.BUSY_S", math.inf)
     began_s = time.monotonic()
     assert asked(tmp_path / "bird.ctl", CONFIGURE, timeout_s=0.05)
     assert time.monotonic() - began_s > 0.05
+
+
+@pytest.mark.usefixtures("many_routes")
+def test_bird_that_stays_busy_is_unavailable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ovenbird.host.bgp.bird.BUSY_S", 0.01)
+    with pytest.raises(Unavailable) as caught:
+        asked(tmp_path / "bird.ctl", CONFIGURE, timeout_s=0.05)
+    assert caught.value.evidence == "still busy after 0.06 s"
 
 
 def test_hung_or_missing_bird_is_unavailable(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:

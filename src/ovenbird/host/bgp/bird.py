@@ -54,8 +54,9 @@ async def send_command(path: Path, words: str, *, timeout_s: float, bird: Worker
     text` is the last line, and a line that starts with a space continues the previous code. Codes from 8000 are errors.
     `configure` is the only command used here that changes BIRD's state.
     """
+    longest = asyncio.timeout(timeout_s + BUSY_S)
     try:
-        async with asyncio.timeout(timeout_s + BUSY_S), idle_timeout(timeout_s, bird):
+        async with longest, idle_timeout(timeout_s, bird):
             reader, writer = await asyncio.open_unix_connection(str(path), limit=_LONGEST_LINE_BYTES)
             try:
                 await _read_reply(reader)  # the greeting
@@ -64,6 +65,8 @@ async def send_command(path: Path, words: str, *, timeout_s: float, bird: Worker
             finally:
                 writer.close()
     except TimeoutError as error:
+        if longest.expired():
+            raise _unavailable(path, f"still busy after {timeout_s + BUSY_S:g} s") from error
         raise _unavailable(path, f"no response within {timeout_s:g} s") from error
     except (OSError, EOFError, ValueError) as error:
         raise _unavailable(path, str(error) or type(error).__name__) from error
