@@ -98,6 +98,7 @@ class ControllerService:
             self.gateways,
             self.realisation,
             Holders(self.store, self.nb, self.sb),
+            sb=self.sb.client,
             arrivals=Arrivals(self.store, self.nb, self.running.bindings_on),
             unreachable=self.unreachable_targets,
             audit_every_s=audit_every_s,

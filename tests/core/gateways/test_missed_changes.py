@@ -183,3 +183,12 @@ def test_slow_gateway_gets_its_time_from_the_release_of_a_router():
         decision = priorities.decide(replace(moved, active=active), memory, gateways, now_s)
         assert decision.order[0] == first, now_s
         memory = decision.memory
+
+
+@pytest.mark.parametrize(("busy", "first"), [({"g2"}, "g2"), (set(), "g3")])
+def test_router_does_not_go_on_to_a_third_gateway_while_its_new_one_computes(busy, first):
+    gateways = Gateways(healthy_since_s={"g3": 0}, busy=frozenset(busy))
+    order = ("g2", "g3", "g1")
+    moved = RouterState(name="r", order=order, eligible=frozenset(order), preferred="g2", missed={"g2": ("g1", "g2")})
+    memory = priorities.FailbackState(changed_s=10, unclaimed_s=10)
+    assert priorities.decide(moved, memory, gateways, 15).order[0] == first

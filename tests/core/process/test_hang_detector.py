@@ -7,7 +7,7 @@ from dataclasses import replace
 from tests.waiting import eventually
 
 from ovenbird.model.reports.facts import State
-from ovenbird.plan.repairs.activity import HUNG_S
+from ovenbird.plan.repairs.activity import HUNG_S, LOOP_TEXT, Activity, Liveness, Sample, observe
 from ovenbird.plan.repairs.policy import HUNG_AND_BLOCKING, Budget
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
@@ -63,3 +63,12 @@ async def test_response_counts_however_late_it_is_read(tmp_path):
         with control.accept()[0] as connection:
             connection.send(b"{}")
             assert (await detector.check()).state is State.OK
+
+
+def test_daemon_that_computes_for_over_a_minute_is_reported_as_such_until_it_responds():
+    liveness, texts = Liveness(), []
+    for at_s in range(70):
+        liveness = observe(liveness, Sample(at_s=at_s, has_responded=at_s == 65, states="R", ticks=at_s))
+        texts.append(liveness.text)
+    busy = Activity.COMPUTES.value
+    assert texts == [busy] * 61 + [LOOP_TEXT] * 4 + [Activity.RESPONDS.value] + [busy] * 4

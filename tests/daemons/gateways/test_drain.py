@@ -36,8 +36,17 @@ from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.health import readiness
 from ovenbird.plan.gateways.order import waiting_moves
 from ovenbird.plan.gateways.order.rebalance import Move
+from ovenbird.plan.repairs.activity import Activity
 
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
+
+
+def silent_controller(activity: Activity) -> dict[str, object]:
+    daemons = {"ovs-vswitchd": {"pid": 1, "alive": True}, "ovn-controller": {"pid": 2, "activity": activity.value}}
+    return {"controller": "unknown", "daemons": daemons}
+
+
+BUSY = silent_controller(Activity.COMPUTES)
 
 
 async def test_active_gateway_gets_top_priority_after_failover_and_fails_back_when_healthy(
@@ -153,10 +162,13 @@ async def test_move_to_the_gateway_that_has_taken_over_makes_it_the_preferred_on
     await eventually(is_preferred, within_s=5)
 
 
-async def test_drain_waits_for_a_gateway_that_is_starting(service: ControllerService, chassis: Chassis) -> None:
+@pytest.mark.parametrize("facts", [{"held": True}, BUSY], ids=["starting", "busy"])
+async def test_drain_waits_for_a_gateway_that_is_about_to_be_ready(
+    service: ControllerService, chassis: Chassis, facts: dict[str, object]
+) -> None:
     await declare(service, r1="{failback: manual}")
     await chassis.claim(BINDING.format("r1"), "g1")
-    await chassis.report("g2", held=True)
+    await chassis.report("g2", **facts)
     await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
     drain = asyncio.create_task(GatewayOperations(service).drain("g1"))
     assert not (await asyncio.wait([drain], timeout=1))[0]
@@ -179,7 +191,7 @@ async def test_transient_claim_is_not_recorded_as_a_change(service: ControllerSe
 async def test_unknown_gateway_health_causes_no_move(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
     await chassis.claim(BINDING.format("r1"), "g1")
-    await chassis.report("g2", controller="unknown")
+    await chassis.report("g2", **silent_controller(Activity.SLEEPS))
     operations = GatewayOperations(service)
     await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
     with pytest.raises(Refused) as refused:
@@ -257,7 +269,7 @@ async def test_old_gateway_that_is_still_computing_an_earlier_change_is_paused_t
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
     monkeypatch.setattr(readiness, "BEHIND_S", 0.1)
     await chassis.confirm("g1", 0)
-    await chassis.report("g1", controller="unknown")
+    await chassis.report("g1", **BUSY)
     await eventually(lambda: service.gateways.observe()[0].healthy_since_s.keys() == {"g2"}, within_s=15)
     await GatewayOperations(service).move("r1", "g2")
     earlier_numbers = itertools.cycle((-1, 0))
@@ -267,6 +279,44 @@ async def test_old_gateway_that_is_still_computing_an_earlier_change_is_paused_t
         return [name for name, _ in service.store.state.handovers] == ["g1"]
 
     await eventually(is_paused, within_s=5)
+
+
+async def test_busy_sender_is_paused_and_does_not_refuse_a_drain(service: ControllerService, chassis: Chassis) -> None:
+    await begin_nb(service)
+    await chassis.register("h1")
+    await chassis.report("h1", **BUSY)
+    await chassis.refer("r1", "h1")
+    await declare(service, r1="{failback: manual}")
+    await chassis.claim(BINDING.format("r1"), "g1")
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
+    await eventually(lambda: service.gateways.senders(["r1"]) == {"h1"}, within_s=15)
+    assert (await GatewayOperations(service).drain("g1")).moves == (Move("r1", "g1", "g2"),)
+    await eventually(lambda: sorted(name for name, _ in service.store.state.handovers) == ["g1", "h1"], within_s=15)
+
+
+async def test_gateway_is_not_paused_before_it_has_installed_the_routers_of_a_failover(
+    service: ControllerService, chassis: Chassis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(planned_move, "RECOMPUTE_TIMEOUT_S", 60.0)
+    await begin_nb(service)
+    await declare(service, r1="{failback: manual}")
+    await chassis.claim(BINDING.format("r1"), "g1")
+    await eventually(lambda: len(history(service)) == 1, within_s=15)
+    await chassis.register("h1")
+    for name in ("g2", "h1"):
+        await chassis.report(name, bfd=[{"chassis": "g1", "state": "down"}])
+    await eventually(lambda: service.gateways.state.orders.dead == {"g1"}, within_s=15)
+    await chassis.claim(BINDING.format("r1"), "g2")
+    await ordered(service, "r1", "g2", "g1")
+    await chassis.report("g2", "h1")
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
+    await GatewayOperations(service).move("r1", "g1")
+    asked = service.store.state.handovers
+    with pytest.raises(TimeoutError):
+        await service.store.wait_for(lambda: bool(asked), timeout_s=3)
+    for name in ("g1", "g2"):
+        await chassis.confirm(name, AHEAD)
+    await eventually(lambda: [name for name, _ in asked] == ["g2"], within_s=15)
 
 
 async def test_next_controller_deletes_the_requests_of_an_interrupted_move(dbs: Databases) -> None:

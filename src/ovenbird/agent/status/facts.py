@@ -25,7 +25,7 @@ from ovenbird.model.reports.facts import (
 from ovenbird.model.reports.heartbeat import WATCHED
 from ovenbird.model.reports.sections import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.repairs.activity import HUNG_TEXT, Activity
+from ovenbird.plan.repairs.activity import Activity
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.cpu_slice import missing_priority
@@ -116,7 +116,7 @@ async def gather_facts(
 
 def _explained(spec: DaemonSpec, report: DaemonReport) -> DaemonReport:
     if report.alive is None and (liveness := liveness_of(spec)).activity is not Activity.RESPONDS:
-        report = replace(report, activity=HUNG_TEXT if liveness.is_hung else liveness.activity.value)
+        report = replace(report, activity=liveness.text)
     return replace(report, not_repaired=why) if report.pid and (why := repairs.withheld(spec)) else report
 
 

@@ -232,13 +232,13 @@ class GatewayOperations:
         return await self._store.write(propose)
 
     async def _write_once_started(self, propose: Callable[[], Proposal[MovePlan]]) -> MovePlan:
-        """Like `_write`, but wait instead of refusing for lack of a healthy gateway while one is starting."""
+        """Like `_write`, but wait instead of refusing for lack of a healthy gateway while one starts or computes."""
         patient_until_s = 0.0
         async for _ in async_attempts(START_TIMEOUT_S, POLL_S):
             try:
                 return await self._write(propose)
             except Refused as error:
-                if self._service.gateways.starting():
+                if self._service.gateways.about_to_be_ready():
                     patient_until_s = time.monotonic() + HANDSHAKE_S  # its sessions come up after its tunnels open
                 if error.code not in ("last_gateway", "not_good") or time.monotonic() >= patient_until_s:
                     raise

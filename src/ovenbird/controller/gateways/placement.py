@@ -11,6 +11,7 @@ from dataclasses import replace
 from ovenbird.controller import events as names
 from ovenbird.controller.events import Events
 from ovenbird.controller.gateways.partition import partitions_in_nb, watched_networks, watched_pairs_in_nb
+from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.store.problems import ObjectProblem
 from ovenbird.controller.store.store import Store
@@ -53,19 +54,18 @@ class GatewayPlacement:
         view: GatewayView,
         events: Events,
         request_confirmation: Callable[[], None],
-        on_failure: Callable[[], None],
+        planned_move: PlannedMove,
     ) -> None:
-        """`request_confirmation` asks all chassis to confirm nb_cfg.
-
-        `on_failure` is called when a router leaves a gateway that no longer forwards.
-        """
-        self._on_failure = on_failure
+        """`request_confirmation` asks all chassis to confirm nb_cfg."""
+        self._planned_move = planned_move
         self._store = store
         self._view = view
         self._events = events
         self._request_confirmation = request_confirmation
         self._promotions: dict[str, tuple[Promotion, float]] = {}
         """Gateway port -> its last change of the first gateway, and when that was due to be written."""
+        self.is_urgent = False
+        """Whether a router is down until a decision has reached the chassis. The reconciler resets it."""
         self.troubles: dict[Key, tuple[ObjectProblem, ...]] = {}
         """Routers that have no eligible gateway, a withdrawn route, or a list that their owner keeps overwriting."""
 
@@ -96,12 +96,16 @@ class GatewayPlacement:
     def decide(self) -> frozenset[Key]:
         """Decide again, and return the objects whose rows or problems have changed."""
         now_s = time.monotonic()
-        before = self.orders.placement
+        before, were_dead = self.orders.placement, self.orders.dead
         self._view.state, decided = decision.decide(self._with_latest_readiness(), self._view.snapshot(), now_s)
         if decided.needs_confirmation:
             self._request_confirmation()
-        if waiting_moves.has_emergency(self.orders, decided.promotions):
-            self._on_failure()
+        is_emergency = waiting_moves.has_emergency(self.orders, decided.promotions)
+        if is_emergency:
+            self.is_urgent = True
+            self._planned_move.cut_short()
+        if is_emergency or self.orders.dead - were_dead:
+            self._planned_move.note_computing(self._view.names)
         for event in decided.events:
             self._emit(event)
         self._promotions |= {promotion.port: (promotion, now_s) for promotion in decided.promotions}

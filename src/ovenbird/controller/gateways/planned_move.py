@@ -27,7 +27,7 @@ from ovenbird.controller.store.fence import begin_in_store
 from ovenbird.controller.store.records import handover_uuid
 from ovenbird.controller.store.store import Store
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.gateways.health.checks import has_failed_check, has_failed_controller
+from ovenbird.plan.gateways.health.checks import has_failed_check
 from ovenbird.plan.gateways.order.rebalance import Move
 from ovenbird.process.tasks import first_of
 
@@ -47,7 +47,7 @@ SETTLE_S, MAX_SETTLE_S = 0.15, 0.5
 After its claim they get as much time as the claim took, within these bounds.
 """
 RECOMPUTE_TIMEOUT_S = 15.0
-"""How long after a move the next one may wait for the resumed hosts to install their flows."""
+"""How long after a move the next one may wait for the hosts to install their flows."""
 RENEW_S = 1.0
 STEPS = NEW_GATEWAYS, SENDERS, OLD_GATEWAYS = "new gateways", "hosts that send", "old gateways"
 """Whom a move waits for, as named in its event."""
@@ -77,23 +77,21 @@ class PlannedMove:
         self._resume_task: asyncio.Task[None] | None = None
         self._on_finished = on_finished
         self._is_urgent = asyncio.Event()
-        self._resumed: frozenset[str] = frozenset()
-        """The hosts that the previous move paused."""
-        self._late: frozenset[str] = frozenset()
-        """The new gateways of the previous move, if they have not confirmed its flows in time."""
-        self._resumed_s = self._renewed_s = -math.inf
+        self._computing: frozenset[str] = frozenset()
+        """The hosts that may still lack the flows of the previous move or failover."""
+        self._moved_s = self._renewed_s = -math.inf
         self._cleaned_epoch: int | None = None
         """The epoch in which no request is left over from another controller, or from a failed write."""
 
     def can_begin(self) -> bool:
-        """Return whether the hosts of the previous move have been resumed and have installed its flows.
+        """Return whether the hosts of the previous move or failover run, and have installed its flows.
 
         If not, `on_finished` is called when it is worth asking again.
         """
         if self._resume_task is not None and not self._resume_task.done():
             return False
-        hosts, self._resumed = self._resumed, frozenset()
-        left_s = self._resumed_s + RECOMPUTE_TIMEOUT_S - time.monotonic()
+        hosts, self._computing = self._computing, frozenset()
+        left_s = self._moved_s + RECOMPUTE_TIMEOUT_S - time.monotonic()
         if hosts and left_s > 0:
             self._start(self._wait_for_recomputes(hosts, left_s))
             return False
@@ -108,6 +106,10 @@ class PlannedMove:
     def cut_short(self) -> None:
         """Resume the paused hosts now, because they have to follow a router that leaves a broken gateway."""
         self._is_urgent.set()
+
+    def note_computing(self, hosts: Iterable[str]) -> None:
+        """Make the next move wait until these hosts have installed the flows of routers that have just moved."""
+        self._computing, self._moved_s = self._computing.union(hosts), time.monotonic()
 
     @contextlib.asynccontextmanager
     async def during(self, moves: Collection[Move]) -> AsyncIterator[None]:
@@ -135,8 +137,7 @@ class PlannedMove:
         steps = self._resume_in_order(moves, senders, began_s, pending)
         await first_of(steps, self._renew_pauses(), self._is_urgent.wait())
         await self._release(self._held.keys())
-        self._resumed, self._resumed_s = paused, time.monotonic()
-        self._late = frozenset(move.after for move in moves if NEW_GATEWAYS in pending)
+        self.note_computing((*paused, *(move.after for move in moves)))
         took_ms = round(1000 * (time.monotonic() - began_s))
         self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=pending)
 
@@ -161,29 +162,20 @@ class PlannedMove:
         return {name for name, facts in self._view.reports().items() if has_failed_check(facts.fitness)}
 
     async def _wait_for_recomputes(self, hosts: Collection[str], left_s: float) -> None:
-        """Wait for the hosts that have just been resumed. Paused again, they would keep the previous move's routers."""
-        hosts = set(hosts) - self._view.unreachable().keys()
+        """Wait for hosts that have routers to add or remove. Paused now, they would keep their earlier flows."""
+        hosts = set(hosts) - self._view.unable_to_follow()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(left_s):
                 # The first confirmation may fall between the agent's commands to resume and to recompute.
                 for _ in range(2):
                     await self._view.wait_confirmed(hosts, await self._bump_nb_cfg(left_s), timeout_s=left_s)
 
-    def _installing(self) -> set[str]:
-        """Return the busy gateways that may lack the flows of routers that have just come to them."""
-        busy = {name for name in self._view.names if not self._view.readiness(name).healthy}
-        if not self._view.unreachable().keys().isdisjoint(self._view.names):
-            return busy  # by a failover
-        return busy & self._late if time.monotonic() - self._resumed_s < RECOMPUTE_TIMEOUT_S else set()
-
     async def _pause_hosts(self, moves: Collection[Move]) -> frozenset[str]:
         """Pause the old gateways and the senders, wait for confirmation or a timeout, and return the senders."""
         request = time.time_ns() // 1_000_000
         # A gateway that takes over a port must not be paused.
-        exempt = {*(move.after for move in moves), *self._installing(), *self._view.unreachable()}
-        # An old one that is too busy to count as healthy would still drop what the paused senders send to it.
-        failed = {name for name, facts in self._view.reports().items() if has_failed_controller(facts.fitness)}
-        losing = {move.before for move in moves} - exempt - failed
+        exempt = {move.after for move in moves} | self._view.unable_to_follow()
+        losing = {move.before for move in moves} - exempt
         senders = self._view.senders({move.router for move in moves}) - exempt - losing
         new = dict.fromkeys((*losing, *senders), request)
         if not await self._write(new, ()):

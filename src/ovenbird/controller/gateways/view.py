@@ -36,6 +36,7 @@ from ovenbird.plan.gateways.snapshot import (
     Request,
     Snapshot,
     current_facts,
+    has_no_controller,
     silent_with_tunnel_network,
     stalled_senders,
 )
@@ -201,11 +202,15 @@ class GatewayView:
             host: why for host, why in self.unreachable().items() if host in dead or not (was_alone or host in watched)
         }
 
-    def starting(self) -> list[str]:
+    def about_to_be_ready(self) -> list[str]:
         """Return the gateways that are about to become healthy, as of the last observation."""
         reports = self._reports()
         unready = (name for name in self.names if not self.readiness(name).healthy)
-        return [name for name in unready if readiness.is_starting(reports.get(name))]
+        return [name for name in unready if readiness.is_about_to_be_ready(reports.get(name))]
+
+    def unable_to_follow(self) -> set[str]:
+        """Return the chassis that can neither pause nor confirm a change. A busy one can."""
+        return {*self.unreachable(), *(name for name, report in self._reports().items() if has_no_controller(report))}
 
     async def await_new_sessions(self) -> None:
         """Wait briefly while a host that reports looks dead only because its BFD sessions have not come up yet."""

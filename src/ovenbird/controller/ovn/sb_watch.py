@@ -1,6 +1,6 @@
 """The controller's replica of SB: the chassis, their progress, active gateways, and the holders of virtual IPs.
 
-It reads from any member, so that it keeps working without a leader. This module must never write.
+It reads from any member, so that it keeps working without a leader.
 """
 
 import time

@@ -3,7 +3,7 @@
 Changes to declared objects, hosts and NB are collected while the previous commit is in flight. Each iteration compiles
 the affected objects, compares them with NB, and commits the difference in one fenced transaction, so the work is
 proportional to the change. A slow background audit compares everything in slices, and any drift that it finds is an
-event. The reconciler must write only through `Leadership.commit`, and must never let one object block others.
+event. The reconciler must write NB only through `Leadership.commit`, and must never let one object block others.
 """
 
 import asyncio
@@ -13,9 +13,10 @@ from collections.abc import Collection, Sequence
 
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.placement import GatewayPlacement, add_edits
+from ovenbird.controller.gateways.placement import GatewayPlacement, add_edits, placement_in_nb
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.replication import ConnectionCopy
+from ovenbird.controller.gateways.sb_priorities import copy_priorities
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.ovn.nb_watch import NbChange, NbWatch
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
@@ -32,7 +33,7 @@ from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Bfd
 from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.model.objects.kinds import Key
-from ovenbird.ovsdb import NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
+from ovenbird.ovsdb import Client, NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
 from ovenbird.plan.gateways.bfd_timers import STEP_S, bfd_timers, step_towards
 from ovenbird.plan.gateways.health.partition import PairFault
 from ovenbird.plan.gateways.values import Cause
@@ -63,6 +64,7 @@ class Reconciler:
         realisation: Realisation,
         holders: Holders,
         *,
+        sb: Client,
         arrivals: Arrivals,
         unreachable: UnreachableTargets,
         audit_every_s: float = AUDIT_EVERY_S,
@@ -72,6 +74,7 @@ class Reconciler:
         """Number of objects whose rows were repaired since this process started."""
         self._store = store
         self._nb = nb
+        self._sb = sb
         self._leadership = leadership
         self._events = events
         self._audit_every_s = audit_every_s
@@ -83,7 +86,7 @@ class Reconciler:
         self._capabilities = nb.capabilities
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised, self.recheck_gateways)
         self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
-        self._scheduler = GatewayPlacement(store, gateways, events, realisation.prompt, self._planned_move.cut_short)
+        self._scheduler = GatewayPlacement(store, gateways, events, realisation.prompt, self._planned_move)
         self._checked_s = self._bfd_written_s = -math.inf
         self._work = Worklist()
         self._recheck = False
@@ -236,6 +239,11 @@ class Reconciler:
             self._work.suspect(batch.suspects)
             self._held_back = changed
             raise
+        if scheduler.is_urgent:
+            scheduler.is_urgent = False
+            await self._nb.settle(self._leadership.confirmed)
+            in_nb = placement_in_nb(self._store.inventory, self._nb.index, self._names)
+            await copy_priorities(self._sb, in_nb, self._names)
 
     def _step_down(self) -> None:
         self._epoch = None

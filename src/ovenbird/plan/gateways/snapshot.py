@@ -4,14 +4,16 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.reports.facts import CONNECTED, HostFacts, State
+from ovenbird.model.lenient_json import NOT_KNOWN
+from ovenbird.model.reports.facts import CONNECTED, DaemonReport, HostFacts, State
 from ovenbird.model.reports.heartbeat import REPORT_VALID_S, is_reporting
 from ovenbird.model.reports.sections import TunnelsReport
 from ovenbird.plan.gateways.ports import Ports
-from ovenbird.plan.gateways.requirements import is_eligible
+from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, is_eligible
 from ovenbird.plan.gateways.routes.ecmp import workload_state
 from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.objects.rows import Gateway
+from ovenbird.plan.repairs.activity import Activity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -156,9 +158,18 @@ def cut_off_hosts(snapshot: Snapshot) -> frozenset[str]:
     return frozenset(hosts)
 
 
+def has_busy_controller(report: Report | None) -> bool:
+    """Return whether ovn-controller computes instead of responding. At a large site, any change takes seconds."""
+    if report is None or not report.has_heartbeat or report.facts.controller != NOT_KNOWN:
+        return False
+    daemon = report.facts.daemons.get(OVN_CONTROLLER, DaemonReport())
+    return bool(daemon.pid) and daemon.activity in (None, Activity.COMPUTES.value)
+
+
 def has_no_controller(report: Report | None) -> bool:
     """Return whether an agent knows that ovn-controller has failed, or has no connection."""
-    return report is not None and report.has_heartbeat and report.facts.controller not in (None, CONNECTED)
+    lacks_sb = report is not None and report.has_heartbeat and report.facts.controller not in (None, CONNECTED)
+    return lacks_sb and not has_busy_controller(report)
 
 
 def stalled_hosts(snapshot: Snapshot) -> frozenset[str]:

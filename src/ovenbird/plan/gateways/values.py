@@ -87,6 +87,8 @@ class Gateways:
     """Gateway port -> its senders whose ovn-controller cannot follow a move now."""
     without_sb: frozenset[str] = frozenset()
     """The hosts that forward, and cannot follow any move now."""
+    busy: frozenset[str] = frozenset()
+    """Gateways that are not known to be healthy while their ovn-controller computes."""
     with_failed_checks: frozenset[str] = frozenset()
     """Gateways that fail a check of their forwarding. One that has only lost its ovn-controller still forwards."""
 

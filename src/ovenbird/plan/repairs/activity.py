@@ -8,6 +8,9 @@ HUNG_S, STOPPED_S = 1.2, 0.4
 """A daemon is hung when it has slept on a request, or has been stopped, for this long."""
 HUNG_TEXT = "it is hung"
 """`DaemonReport.activity` of a hung daemon, which other hosts compare."""
+LOOP_S = 60.0
+LOOP_TEXT = f"it has been too busy to respond for over {LOOP_S:.0f} s"
+"""No change takes that long, so the controller no longer waits for such an ovn-controller."""
 LATE_S = 2.5
 """A silent daemon is checked every second. After a longer gap, the whole host may have been frozen."""
 WORKING_STATES = frozenset("RD")
@@ -45,8 +48,17 @@ class Liveness:
     activity: Activity = Activity.RESPONDS
     idle_s: float = 0.0
     """For how long it was seen neither responding nor working."""
+    silent_s: float = 0.0
+    """For how long it was seen not responding."""
     at_s: float = -math.inf
     ticks: int = 0
+
+    @property
+    def text(self) -> str:
+        """What it does, as its host reports it."""
+        if self.activity is Activity.COMPUTES and self.silent_s > LOOP_S:
+            return LOOP_TEXT
+        return HUNG_TEXT if self.is_hung else self.activity.value
 
     @property
     def is_idle(self) -> bool:
@@ -71,7 +83,8 @@ def observe(before: Liveness, sample: Sample) -> Liveness:
         idle_s = before.idle_s + gap_s
     else:  # while only another thread works, the main one may or may not be waiting for it
         idle_s = before.idle_s
-    return Liveness(activity=activity, idle_s=idle_s, at_s=sample.at_s, ticks=sample.ticks)
+    silent_s = 0.0 if Activity.RESPONDS in (before.activity, activity) else before.silent_s + min(gap_s, LATE_S)
+    return Liveness(activity=activity, idle_s=idle_s, silent_s=silent_s, at_s=sample.at_s, ticks=sample.ticks)
 
 
 def _activity(sample: Sample, *, has_run: bool) -> Activity:

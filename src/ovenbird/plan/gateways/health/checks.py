@@ -152,12 +152,6 @@ def has_failed_check(report: GatewayHealthReport) -> bool:
     return any(path.is_blocked and path.has_answered for path in report.ip_paths.values())
 
 
-def has_failed_controller(report: GatewayHealthReport) -> bool:
-    """Return whether a gateway's ovn-controller is down or hung. One that only computes is not."""
-    results = (each.get(OVN_CONTROLLER, CheckResult()) for each in report.by_physnet().values())
-    return any(result.state is State.BAD for result in results)
-
-
 def is_connected(results: Mapping[str, CheckResult], answering_others: Collection[str] = ()) -> bool | None:
     """Return whether a physical network has a carrier, and not only dead next hops; None if that is in doubt.
 

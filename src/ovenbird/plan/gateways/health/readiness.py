@@ -17,7 +17,14 @@ from ovenbird.plan.gateways.health.bfd_vote import bfd_endpoints, dead_peers
 from ovenbird.plan.gateways.health.checks import has_failed_check
 from ovenbird.plan.gateways.health.partition import chassis_states, seen_by
 from ovenbird.plan.gateways.requirements import OVN_CONTROLLER, OVS_VSWITCHD
-from ovenbird.plan.gateways.snapshot import Report, Snapshot, stalled_hosts, stalled_senders, without_management
+from ovenbird.plan.gateways.snapshot import (
+    Report,
+    Snapshot,
+    has_busy_controller,
+    stalled_hosts,
+    stalled_senders,
+    without_management,
+)
 from ovenbird.plan.gateways.values import Gateways
 
 BEHIND_S = 5.0
@@ -89,13 +96,13 @@ def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Rea
     return Readiness(healthy=True)
 
 
-def is_starting(report: Report | None) -> bool:
-    """Return whether a gateway has yet to report, to open its tunnels, or to bring up its first BFD session."""
+def is_about_to_be_ready(report: Report | None) -> bool:
+    """Return whether a gateway has yet to report, to open its tunnels, to bring up a BFD session, or to compute."""
     if report is None:
         return True
     sessions = report.facts.bfd
     are_new = bool(sessions) and not any(session.flaps or session.is_up for session in sessions)
-    return report.has_heartbeat and (report.facts.held is not False or are_new)
+    return report.has_heartbeat and (report.facts.held is not False or are_new or has_busy_controller(report))
 
 
 def _negated(answer: bool | None) -> bool | None:
@@ -188,6 +195,7 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
         not_rejoined=snapshot.not_rejoined,
         stalled=stalled_senders(snapshot),
         without_sb=stalled_hosts(snapshot),
+        busy=frozenset(name for name in reported if has_busy_controller(snapshot.reports[name])),
         with_failed_checks=frozenset(name for name, facts in reported.items() if has_failed_check(facts.fitness)),
     )
 

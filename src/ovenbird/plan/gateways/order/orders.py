@@ -73,6 +73,11 @@ class Orders:
         """The gateway ports at the last decision."""
         return self.conditions.ports if self.conditions else Ports()
 
+    @property
+    def dead(self) -> frozenset[str]:
+        """The gateways that were dead at the last decision."""
+        return self.conditions.gateways.dead if self.conditions else frozenset()
+
     def order_of(self, port: str) -> tuple[str, ...]:
         """Return a port's gateways by descending priority."""
         if foreign := self.ports.foreign.get(port):

@@ -90,10 +90,8 @@ def decide(
     if router.requested in router.eligible:
         router = replace(router, preferred=router.requested)
     leader = router.order[0]
-    memory = _observe(router, memory, now_s)
+    memory = _observe(router, memory, gateways, now_s)
     router = with_unreported_claim(router, gateways)
-    is_claimed = router.active in router.order and router.active not in gateways.dead
-    memory = replace(memory, unclaimed_s=held_since(memory.unclaimed_s, not is_claimed, now_s))
     if memory.unaware:
         router = replace(router, eligible=router.eligible - {memory.unaware})
     has_traffic, stalled = _has_traffic(router, gateways), stalled_hosts(router, gateways)
@@ -178,7 +176,7 @@ def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gate
     return sorted(standbys, key=rank)
 
 
-def _observe(router: RouterState, memory: FailbackState, now_s: float) -> FailbackState:
+def _observe(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> FailbackState:
     """Return the memory with what the router's current state adds to it."""
     leader = router.order[0]
     if router.active == leader and not memory.settled:
@@ -190,7 +188,9 @@ def _observe(router: RouterState, memory: FailbackState, now_s: float) -> Failba
     if memory.partitioned != router.partitioned:
         rejoined_s = now_s if memory.partitioned - router.partitioned else memory.rejoined_s
         memory = replace(memory, partitioned=router.partitioned, rejoined_s=rejoined_s)
-    return memory
+    active = with_unreported_claim(router, gateways).active
+    is_claimed = active in router.order and active not in gateways.dead
+    return replace(memory, unclaimed_s=held_since(memory.unclaimed_s, not is_claimed, now_s))
 
 
 def first_alive(order: Iterable[str], gateways: Gateways) -> str:
@@ -229,8 +229,9 @@ def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_
     since_s = memory.changed_s if unaware in gateways.without_sb else max(memory.changed_s, memory.unclaimed_s)
     if now_s - since_s < UNCLAIMED_S:
         return None
-    # A healthy gateway may only be slow, and any other that has to take the router over would be as slow.
-    others = () if unaware in gateways.healthy_since_s else (*router.order, *sorted(router.eligible))
+    # A healthy or busy gateway may only be slow, and any other that has to take the router over would be as slow.
+    is_slow = unaware in gateways.healthy_since_s or unaware in gateways.busy
+    others = () if is_slow else (*router.order, *sorted(router.eligible))
     ready = [gateway for gateway in (expected, *others) if _is_ready(router, gateway, gateways)]
     working = [gateway for gateway in ready if _fault(router, gateway, gateways) < Fault.NO_TRAFFIC]
     return min(working, key=lambda one: (_fault(router, one, gateways), one in gateways.drained), default=None)
