@@ -6,17 +6,17 @@
 
 The outage is the longest gap in the pings from and to workloads behind a sample of the routers. The events take turns.
 
-    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts dedicated|three...] [--runs N] [--prepare]
+    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts dedicated|three...] [--runs N] [--unprepared]
 
 It needs root, and prints one JSON line for each site, layout and event, in milliseconds.
 `bench.sites` describes the sites.
 """
 
 import argparse
-import contextlib
 import json
 import os
 import statistics
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -29,7 +29,6 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.gateways.takeover.standby import PREPARED
-from ovenbird.model.errors import Refused
 from ovenbird.process.procfs import main_ticks
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
@@ -48,6 +47,9 @@ bfd: {min_rx_ms: 200, min_tx_ms: 200, mult: 3}
 gateways: {hold_down_s: 1, longest_hold_down_s: 1}
 """
 
+type Outages = dict[str, list[int]]
+"""Case -> the result of each run, in milliseconds."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
@@ -57,10 +59,10 @@ class Layout:
     measured: Sequence[str]
     """The hosts of the workloads whose traffic is measured. They do not fail."""
 
-    def lab_file(self, site: Site, *, prepares: bool = False) -> str:
+    def lab_file(self, site: Site, *, prepares: bool = True) -> str:
         """Return the file of a lab for a site."""
         nodes = [{"name": name, "roles": roles} for name, roles in self.roles.items()]
-        timers = TIMERS.replace("gateways: {", "gateways: {prepare_takeover: true, ") if prepares else TIMERS
+        timers = TIMERS if prepares else TIMERS.replace("gateways: {", "gateways: {prepare_takeover: false, ")
         return f"{timers}nodes: {json.dumps(nodes)}\noutside: {json.dumps(site.outside)}"
 
 
@@ -102,15 +104,7 @@ def carried(lab: Lab) -> dict[str, int]:
 
 def drain(lab: Lab, gateway: str) -> None:
     """Return when the gateway has no routers."""
-
-    def is_accepted() -> bool:
-        """A drain is refused while no other gateway is known to be healthy, as during long recomputes."""
-        with contextlib.suppress(Refused):
-            Client(lab.central_sockets()).post("/v1/gateways/drain", {"node": gateway})
-            return True
-        return False
-
-    eventually_sync(is_accepted, within_s=READY_S / 10, every_s=1)
+    Client(lab.central_sockets()).post("/v1/gateways/drain", {"node": gateway})
     eventually_sync(lambda: not carried(lab)[gateway], within_s=READY_S, every_s=2)
 
 
@@ -180,37 +174,49 @@ def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) 
     return round(max(largest(one, event_ns, ended_ns).ms for one in records))
 
 
-def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: str) -> int:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Event:
+    """What happens to the gateway that has all routers. Each step gets the lab and that gateway."""
+
+    before: Callable[[Lab, str], object] = lambda _lab, _gateway: None
+    happen: Callable[[Lab, str], object] = Lab.power_off
+    after: Callable[[Lab, str], object] = lambda _lab, _gateway: None
+
+
+EVENTS = {
+    "power": Event(),
+    "stock": Event(before=lambda lab, _gateway: Baseline(lab, same_timers=True).begin()),
+    "uplink": Event(happen=lambda lab, gateway: LinkDown(lab=lab, node=gateway, interface="eth1").inject()),
+    "drain": Event(happen=drain, after=undrain),
+}
+
+
+def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -> int:
     """Return the outage of one event."""
     gateway = gather_routers(lab, layout)
     if lab.spec.gateways.prepare_takeover:
         await_prepared(lab, gateway)
-    if event == "stock":
-        Baseline(lab, same_timers=True).begin()
-    actions: dict[str, Callable[[], object]] = {
-        "uplink": LinkDown(lab=lab, node=gateway, interface="eth1").inject,
-        "drain": lambda: drain(lab, gateway),
-    }
-    found_ms = outage_ms(lab, streams, actions.get(event, lambda: lab.power_off(gateway)))
-    if event == "drain":
-        undrain(lab, gateway)
+    event.before(lab, gateway)
+    found_ms = outage_ms(lab, streams, lambda: event.happen(lab, gateway))
+    event.after(lab, gateway)
     return found_ms
 
 
-def series(site: Site, layout: Layout, runs: int, *, prepares: bool) -> dict[str, list[int]]:
+def series(site: Site, layout: Layout, cases: Mapping[str, Event], runs: int, *, prepares: bool) -> Outages:
     """Return the outages of each event in a new lab."""
-    name, outages = f"failover{os.getpid()}", {event: list[int]() for event in ("power", "stock", "uplink", "drain")}
+    name, outages = f"failover{os.getpid()}", {case: list[int]() for case in cases}
     try:
         lab = Lab.create(from_yaml(layout.lab_file(site, prepares=prepares), name=name))
         streams = declare(lab, site, layout)
-        for event in list(outages) * runs:
-            outages[event].append(measure(lab, layout, streams, event))
+        for case in list(cases) * runs:
+            outages[case].append(measure(lab, layout, streams, cases[case]))
+            print(f"{case}: {outages[case][-1]} ms", file=sys.stderr)
     finally:
         remove(name)
     return outages
 
 
-def print_series(name: str, outages: Mapping[str, list[int]], one_router_ms: float, *, is_large: bool) -> None:
+def print_series(name: str, outages: Outages, one_router_ms: float, *, is_large: bool) -> None:
     """Print the results of a series. `one_router_ms` is the outage of a power loss at the smallest site."""
 
     def results(event: str) -> dict[str, object]:
@@ -235,12 +241,12 @@ def main() -> None:
     parser.add_argument("--sites", nargs="*", choices=SITES.keys() - {"one"}, default=["reference", "many"])
     parser.add_argument("--hosts", nargs="+", choices=LAYOUTS, default=list(LAYOUTS))
     parser.add_argument("--runs", type=int, default=5)
-    parser.add_argument("--prepare", action="store_true", help="set gateways.prepare_takeover")
+    parser.add_argument("--unprepared", action="store_true", help="turn off gateways.prepare_takeover")
     options = parser.parse_args()
     for hosts in options.hosts:
         found = {}
         for site in ("one", *options.sites):
-            found[site] = series(SITES[site], LAYOUTS[hosts], options.runs, prepares=options.prepare)
+            found[site] = series(SITES[site], LAYOUTS[hosts], EVENTS, options.runs, prepares=not options.unprepared)
             one_router_ms = statistics.median(found["one"]["power"])
             print_series(f"site {site}, {hosts} hosts", found[site], one_router_ms, is_large=site != "one")
 

@@ -201,7 +201,7 @@ class GatewaySettings:
     arp_frames_per_s: int = 10
     move_on_loss: bool = False
     """Whether partial loss moves routers, although a full link looks the same as a faulty one."""
-    prepare_takeover: bool = False
+    prepare_takeover: bool = True
 
 
 MAX_PROBE_MS = 3_600_000

@@ -37,12 +37,14 @@ def test_only_flows_that_depend_on_nothing_but_the_port_are_copied(match, can_be
         ("g2", {"g1": False, "n1": True}, "", True),
         ("g2", {"g1": None, "n1": True}, "", False),
         ("g2", {"g1": False, "n1": False}, "", False),
+        ("g2", {"g1": False, "n1": False, "host of another router": True}, "", False),
         ("g1", {"g2": True}, "", True),
         ("g4", {"g1": False, "n1": True}, "", False),
     ],
 )
 def test_standby_follows_the_rule_of_ovn_controller(gateway, sessions, source, becomes_active):
-    assert (source_for(gateway, ORDER, sessions), is_active(gateway, ORDER, sessions)) == (source, becomes_active)
+    assert source_for(gateway, ORDER, sessions) == source
+    assert is_active(gateway, ORDER, {"n1"}, sessions) == becomes_active
 
 
 @pytest.mark.parametrize(

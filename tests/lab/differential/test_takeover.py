@@ -17,7 +17,7 @@ from ovenbird_lab.lab.faults import Partition, Stop, heal
 
 LEARNED = range(66, 256)
 """The tables of MAC bindings and other state that traffic changes."""
-SETTINGS = "gateways: {hold_down_s: 1, longest_hold_down_s: 1, prepare_takeover: true}"
+SETTINGS = "gateways: {hold_down_s: 1, longest_hold_down_s: 1}"
 __all__ = ["bench", "sites"]
 pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE + SETTINGS))]
 

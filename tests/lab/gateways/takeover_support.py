@@ -11,6 +11,7 @@ from tests.waiting import complete_lines
 
 from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS
 from ovenbird.host.openflow.flow_copies import UNUSED_TABLE
+from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.node import Node
 
 OFCTL = "ovs-ofctl -O OpenFlow15 --no-stats --no-names"
@@ -63,3 +64,13 @@ def computing(node: Node) -> Iterator[None]:
         yield
     finally:
         shell(node, "for step in debug/resume inc-engine/recompute; do ovn-appctl -t ovn-controller $step; done")
+
+
+@contextlib.contextmanager
+def northd_paused(central: Node) -> Iterator[None]:
+    appctl = f"ovs-appctl -T 5 -t {control_socket('northd', central.daemon('northd'))}"
+    shell(central, f"{appctl} pause")
+    try:
+        yield
+    finally:
+        shell(central, f"{appctl} resume")

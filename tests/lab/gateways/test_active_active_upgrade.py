@@ -1,4 +1,4 @@
-"""What an upgrade does to the active-active routers that consist of gateway routers."""
+"""What an upgrade does to the active-active routers that consist of gateway routers, and to a standby."""
 
 import shutil
 from functools import partial
@@ -9,11 +9,14 @@ from tests.daemons.hosts.upgrade_support import source_of
 from tests.interfaces.command import ovenbird
 from tests.lab.cluster.site import ping
 from tests.lab.gateways.replication_support import lost
+from tests.lab.gateways.takeover_support import events
 from tests.lab.hosts.upgrade_support import install
 from tests.lab.labs import Topology, await_healthy
 from tests.releases import LAST_RELEASE
 from tests.waiting import eventually_sync
 
+from ovenbird.host.gateways.takeover.standby import PREPARED
+from ovenbird.host.replication.installer import STREAM_ENDED
 from ovenbird_lab.drill.connections.run import DRAIN, run_event
 from ovenbird_lab.drill.connections.site import (
     COMPUTE,
@@ -58,7 +61,7 @@ def await_traffic(site: Site) -> None:
             eventually_sync(partial(ping, workload, address), within_s=30)
 
 
-def site_of_last_release(lab: Lab, tmp_path: Path) -> Site:
+def site_of_last_release(lab: Lab, tmp_path: Path, mode: str) -> Site:
     old = Path("/run") / source_of(LAST_RELEASE, tmp_path).name
     for node in lab.nodes.values():
         shutil.copytree(tmp_path / old.name, node.path(str(old)))
@@ -67,13 +70,12 @@ def site_of_last_release(lab: Lab, tmp_path: Path) -> Site:
         patch.setattr(lab_node, "environment", lambda: environment)
         lab.start_cluster()
     await_healthy(lab)
-    site = prepared_site(lab, "active-active")
-    site.spread()
-    return site
+    return prepared_site(lab, mode)
 
 
 def test_upgrade_names_the_router_and_converts_it_with_its_addresses_and_gateways(lab: Lab, tmp_path: Path) -> None:
-    site = site_of_last_release(lab, tmp_path)
+    site = site_of_last_release(lab, tmp_path, "active-active")
+    site.spread()
     site.apply(with_failover(site, "controller"))
     eventually_sync(lambda: any("r1_watch" in row for row in router_rows(site)), within_s=20)
     site.wait_healthy()
@@ -100,3 +102,14 @@ def test_upgrade_names_the_router_and_converts_it_with_its_addresses_and_gateway
     assert site.placement() == placement
     outcomes = run_event(site, DRAIN, "planned", connections=COUNT, idle_s=0)
     assert [failure for outcome in outcomes for failure in outcome.failures()] == []
+
+
+def test_upgraded_standby_does_not_ask_an_older_gateway_for_its_flows(lab: Lab, tmp_path: Path) -> None:
+    """That gateway would close the replication stream from the standby each time."""
+    active = site_of_last_release(lab, tmp_path, "active-standby").active()
+    (standby,) = map(lab.node, {"g1", "g2"} - {active})
+    install(standby)
+    eventually_sync(lambda: any(each["left_to_ovn"] for each in events(standby, PREPARED)), within_s=10)
+    assert [each for each in events(lab.node(active), STREAM_ENDED) if "invalid message" in each["error"]] == []
+    install(lab.node(active))
+    eventually_sync(lambda: events(standby, PREPARED)[-1]["ports"], within_s=10)

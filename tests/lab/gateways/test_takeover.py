@@ -5,7 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.site import OUTSIDE, Site, ping
-from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours, own_flows
+from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours, northd_paused, own_flows
+from tests.lab.guest_events import shell
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync, stays_true
 
@@ -16,7 +17,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
 LAB_FILE = """
-gateways: {hold_down_s: 1, longest_hold_down_s: 1, prepare_takeover: true}
+gateways: {hold_down_s: 1, longest_hold_down_s: 1}
 nodes:
   - {name: c1, roles: [central]}
   - {name: g1, roles: [gateway]}
@@ -108,6 +109,32 @@ def test_standby_forwards_while_its_ovn_controller_is_still_computing(site: Site
     assert has_nothing_of_ours(standby)
 
 
+def priorities_in_sb(site: Site) -> dict[str, int]:
+    return {
+        row["external_ids"]["chassis-name"]: row["priority"]
+        for row in site.sb("HA_Chassis", "external_ids", "priority")
+    }
+
+
+@pytest.mark.ci
+def test_routers_leave_a_dead_uplink_before_ovn_northd_has_computed(site: Site) -> None:
+    active = site.lab.node("g1")
+    yields = events(active, "uplink.yielded")
+    with northd_paused(site.lab.node("c1")):
+        LinkDown(lab=site.lab, node="g1", interface="eth1").inject()
+        eventually_sync(lambda: priorities_in_sb(site) == {"g1": 90, "g2": 100}, within_s=2)
+        eventually_sync(lambda: forwards(site), within_s=2)
+    stays_true(lambda: forwards(site), for_s=2, every_s=0.05)
+    assert events(active, "uplink.yielded") == yields
+
+
+def test_ovn_northd_corrects_a_priority_that_has_reached_sb_too_late(site: Site) -> None:
+    before = priorities_in_sb(site)
+    row = "$(ovn-sbctl --bare --columns=_uuid find HA_Chassis external_ids:chassis-name=g2)"
+    shell(site.lab.node("c1"), f"ovn-sbctl set HA_Chassis {row} priority=1")
+    eventually_sync(lambda: priorities_in_sb(site) == before, within_s=2)
+
+
 def test_flows_are_deleted_when_bfd_returns_before_ovn_controller_has_noticed(site: Site) -> None:
     standby = site.lab.node("g2")
     with during(Stop(lab=site.lab, node="c1", daemon="agent")), computing(standby):
@@ -115,6 +142,15 @@ def test_flows_are_deleted_when_bfd_returns_before_ovn_controller_has_noticed(si
             eventually_sync(lambda: copies(standby), within_s=3)
         eventually_sync(lambda: has_nothing_of_ours(standby), within_s=2)
     eventually_sync(lambda: forwards(site), within_s=5)
+
+
+def test_standby_commits_nothing_if_it_is_put_ahead_of_a_gateway_that_works(site: Site) -> None:
+    standby, central = site.lab.node("g2"), site.lab.node("c1")
+    row = "$(ovn-nbctl --bare --columns=_uuid find HA_Chassis chassis_name=g2)"
+    with during(Stop(lab=site.lab, node="c1", daemon="agent")), computing(standby):
+        shell(central, f"ovn-nbctl --wait=sb set HA_Chassis {row} priority=200")
+        stays_true(lambda: has_nothing_of_ours(standby), for_s=2)
+        shell(central, f"ovn-nbctl --wait=sb set HA_Chassis {row} priority=90")
 
 
 def test_standby_that_loses_all_tunnels_commits_nothing(site: Site) -> None:

@@ -136,8 +136,9 @@ def gateway_tasks(
     tasks["replication-receiver"] = receiver.run
     if cluster.gateways.prepare_takeover:
         catalog = Catalog(host, chassis, rows)
-        peers = {each.name: partial(connect, cluster, tls, host, each) for each in cluster.hosts}
-        standby = Standby(chassis, layout, catalog, announcer, peers)
+        channels = {each.name: partial(connect, cluster, tls, host, each) for each in cluster.hosts}
+        standby = Standby(chassis, layout, catalog, announcer, gateway_health.peers, channels)
+        gateway_health.peers.gives_flows = True
         receiver.give_flows = Provider(chassis, layout, catalog, announcer).answer
         tasks |= {"takeover-catalog": catalog.run, "takeover": standby.run}
     if not cluster.replicates_connections:

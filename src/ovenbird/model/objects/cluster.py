@@ -123,7 +123,7 @@ class GatewayFields(Fields):
     """ARP and neighbor discovery frames per second that an idle gateway may send on each uplink."""
     move_on_loss: bool = since("0.2.0", False, strict=True)
     """Whether routers leave a gateway that loses some of their packets. Set it only if no link is ever full."""
-    prepare_takeover: bool = since("0.3.0", False, strict=True)
+    prepare_takeover: bool = since("0.3.0", True, strict=True)
     """Whether a standby holds the flows of its routers ready, so that a failover does not wait for ovn-controller."""
 
 

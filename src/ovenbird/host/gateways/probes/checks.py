@@ -237,7 +237,8 @@ class GatewayHealthChecks:
 
     def _tell_peers(self) -> None:
         forwarding = self._chassis.forwarding
-        is_ready = can_take_over(forwarding.seen, forwarding.decision) and self._found["", FLOWS].state is not State.BAD
+        has_flows = self._found["", FLOWS].state is not State.BAD
+        is_ready = has_flows and can_take_over(forwarding.seen, forwarding.decision)
         down = (peer for peer, is_up in (forwarding.seen.sessions or {}).items() if not is_up)
         message = Message(
             token=self.token,
@@ -249,6 +250,7 @@ class GatewayHealthChecks:
             request=forwarding.seen.uplinks.request,
             can_serve=tuple(physnet for physnet, is_up in self.connected.items() if is_up and is_ready),
             unreached=tuple(islice(down, MAX_UNREACHED)),
+            has_failed=not has_flows or False in self.connected.values() or any(self.blocked.values()),
         )
         self.peers.tell(message)
 

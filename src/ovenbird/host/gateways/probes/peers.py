@@ -48,6 +48,7 @@ class Peers:
         self.heard_grants: dict[str, Heard] = {}
         self.sb = ""
         self.outdated_at: int | None = None
+        self.gives_flows = False
         self._own = Message()
         self._told_s = 0.0
         self._heard: dict[str, tuple[float, bytes, Message]] = {}
@@ -66,7 +67,7 @@ class Peers:
         """
         if self._bridge is None:
             return
-        message = replace(message, sb=self.sb, outdated_at=self.outdated_at)
+        message = replace(message, sb=self.sb, outdated_at=self.outdated_at, gives_flows=self.gives_flows)
         is_due = message != self._own or time.monotonic() - self._told_s >= ROUND_S
         if is_due:
             self._own, self._told_s = message, time.monotonic()

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -24,8 +25,13 @@ from ovenbird.plan.gateway_host.forwarding.takeover import (
 from ovenbird.plan.objects import names
 from ovenbird.process.tasks import batches, run_together
 
-TABLES = {"Logical_Flow": ("match", "logical_datapath"), "Address_Set": ("name", "addresses")}
-"""No condition of OVSDB can select by a part of the match."""
+TABLES = {
+    "Logical_Flow": ("match", "logical_datapath"),
+    "Address_Set": ("name", "addresses"),
+    "HA_Chassis_Group": ("ref_chassis",),
+    "Chassis_Template_Var": ("chassis",),
+}
+"""All logical flows are read, because no condition of OVSDB can select by a part of the match."""
 BATCH = 2000
 _ONLY_FOR_BFD = names.watch_port("")
 
@@ -64,7 +70,8 @@ class Catalog:
         """Whether SB has just shown that `ports` has all changes. Without SB, nothing is known to be current."""
         session = self._client.session if self._logical is not None else None
         is_alive = session is not None and session.connection.silent_s < UNRESPONSIVE_S
-        return is_alive and self._logical is not None and self._logical.synced and not self._is_reading
+        is_synced = self._logical is not None and self._logical.synced and self._rows.is_current
+        return is_alive and is_synced and not self._is_reading
 
     def age_s(self, port: str) -> float:
         """Return for how long a port has had its digest."""
@@ -85,6 +92,9 @@ class Catalog:
                 self._is_reading, is_relevant = True, changes.initial
                 async for batch in batches(changes.rows, BATCH):
                     for change in batch:
+                        if change.table not in ("Logical_Flow", "Address_Set"):
+                            is_relevant = True
+                            continue
                         outdated = self._note_flow(change) if change.table == "Logical_Flow" else self._note_set(change)
                         for port in outdated:
                             is_relevant = True
@@ -114,7 +124,7 @@ class Catalog:
         return [port for row in (change.old, change.new) if row for port in self._users.pop(row["name"], ())]
 
     async def _follow_bindings(self) -> None:
-        tables = "Port_Binding", "Datapath_Binding", "HA_Chassis_Group", "HA_Chassis"
+        tables = "Port_Binding", "Datapath_Binding", "HA_Chassis_Group", "HA_Chassis", "Chassis"
         async for replica in self._rows.changes(*tables):
             self._bindings = replica
             if self._logical is not None:
@@ -133,21 +143,34 @@ class Catalog:
     def _read(self, replica: Replica) -> Iterator[Takeover]:
         bindings = {row["logical_port"]: row for row in replica.table("Port_Binding").values()}
         keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
+        hosts = {uuid: self._chassis.host_of(row["name"]) for uuid, row in replica.table("Chassis").items()}
+        groups, templates = (
+            self._logical.table(table) if self._logical is not None else {}
+            for table in ("HA_Chassis_Group", "Chassis_Template_Var")
+        )
+        problem = "the variables of a template differ between hosts" if templates else self._problem
+
+        @cache  # most routers have the same senders
+        def senders(chassis: frozenset[str]) -> frozenset[str]:
+            return frozenset(hosts[uuid] for uuid in chassis if uuid in hosts)
+
         for name, order in self._rows.managed_orders().items():
             port, redirect = bindings.get(name), bindings.get(REDIRECT_PREFIX + name)
             if not (port and redirect and self._chassis.name in order) or name.endswith(_ONLY_FOR_BFD):
                 continue
             logical = self._logical_flows(redirect["logical_port"], keys)
             ingress = ingress_of(port, keys[port["datapath"]])
+            group = groups.get(redirect["ha_chassis_group"])
             yield Takeover(
                 port=name,
                 ingress=ingress,
                 gateways=tuple(map(self._chassis.host_of, order)),
+                senders=senders(group["ref_chassis"]) if group else frozenset(),
                 redirect_cookie=cookie_of(redirect.uuid),
                 port_cookie=cookie_of(port.uuid),
                 logical=logical.cookies,
                 digest=_digest(logical.digest, ingress, redirect.uuid, redirect["tunnel_key"]),
-                problem=logical.problem or self._problem,
+                problem=logical.problem or problem,
             )
 
     def _logical_flows(self, port: str, keys: Mapping[str, int]) -> _LogicalFlows:

@@ -30,16 +30,15 @@ class Local:
 
 
 class Content(NamedTuple):
-    """The messages of a bundle, and what they add."""
+    """What has to be known about a bundle after it has been filled."""
 
-    messages: Sequence[Message]
     groups: Sequence[int]
     expiry: Message
     """It is sent with the commit, and makes the flows expire after `LIFETIME_S`."""
 
 
-def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> Content:
-    """Return the content of a bundle. Raises ValueError if the port must be left to OVN."""
+def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tuple[list[Message], Content]:
+    """Return the messages of a bundle, and what they add. Raises ValueError if the port must be left to OVN."""
     flows = [flow_copies.parse_flow(b64decode(each)) for each in copy.flows]
     described = [b64decode(each) for each in copy.groups]
     groups = {flow_copies.group_number(each): next(local.free_groups) for each in described}
@@ -64,7 +63,7 @@ def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> Cont
     cookie, added = COOKIE | number, (*logical, *physical)
     messages += (flow_copies.add_flow(flow, cookie) for flow in added)
     expiry = flow_copies.expiry(cookie, {flow.table for flow in added})
-    return Content(messages, list(groups.values()), flow_copies.add_flow(expiry, cookie, LIFETIME_S))
+    return messages, Content(list(groups.values()), flow_copies.add_flow(expiry, cookie, LIFETIME_S))
 
 
 def _physical(port: Takeover, theirs: Sequence[Flow], ours: Sequence[Flow]) -> list[Flow]:

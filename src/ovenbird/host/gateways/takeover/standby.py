@@ -16,17 +16,19 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.ovn_controller import state
 from ovenbird.host.conntrack.table import UNAVAILABLE
 from ovenbird.host.gateways.announcing.announcer import Announcer
+from ovenbird.host.gateways.probes.peers import Peers
 from ovenbird.host.gateways.takeover.catalog import Catalog
-from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS, LIFETIME_S, Local, bundle_of
+from ovenbird.host.gateways.takeover.messages import COOKIE, COOKIE_MASK, GROUPS, LIFETIME_S, Content, Local, bundle_of
 from ovenbird.host.openflow import flow_copies
 from ovenbird.host.openflow.bridge_state import OPENFLOW15, group_ids
 from ovenbird.host.openflow.bundles import Bundles
-from ovenbird.host.openflow.connection import Connection, Message
+from ovenbird.host.openflow.connection import Connection
 from ovenbird.host.switch.database import root_row
 from ovenbird.host.wire.replication_protocol import BROKEN, Channel, FlowCopy, FlowRequest
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
-from ovenbird.plan.gateway_host.forwarding.takeover import Takeover, is_active, source_for
+from ovenbird.plan.gateway_host.forwarding.takeover import Takeover, delay_s, is_active, source_for
+from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 from ovenbird.process.tasks import first_of
@@ -45,16 +47,26 @@ IDLE_TIMEOUT_KEY, IDLE_TIMEOUT_S = "bundle-idle-timeout", 3600
 _log = logging.getLogger(__name__)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Origin:
+    """What the bundles of one request have in common."""
+
+    source: str
+    """The active gateway."""
+    controller: daemon.Running | None
+    """The local ovn-controller, whose numbers of zones and meters they have."""
+    lasts_s: float
+    """How long the switch is sure to keep them open."""
+
+
 @dataclass(slots=True, kw_only=True)
 class _Bundle:
     """Times are monotonic."""
 
     number: int
     digest: str
-    groups: Sequence[int]
-    expiry: Message
-    controller: daemon.Running | None
-    """The ovn-controller whose numbers of zones and meters it has."""
+    content: Content
+    origin: _Origin
     renew_s: float
     due_s: float | None = None
     committed_s: float | None = None
@@ -69,6 +81,7 @@ class Standby:
         layout: Layout,
         catalog: Catalog,
         announcer: Announcer,
+        peers: Peers,
         connect: Mapping[str, Callable[[], Awaitable[Channel]]],
     ) -> None:
         self._name = chassis.host_of(chassis.name)
@@ -77,6 +90,7 @@ class Standby:
         self._conf_db = layout.ovs_socket
         self._catalog = catalog
         self._announcer = announcer
+        self._peers = peers
         self._connect = connect
         self._numbers, self._groups = itertools.count(1), iter(GROUPS)
         self._bundles: dict[str, _Bundle] = {}
@@ -125,18 +139,21 @@ class Standby:
 
     def _is_over(self, port: str, bundle: _Bundle, controller: daemon.Running | None) -> bool:
         known = self._catalog.ports.get(port)
-        if known is None or (known.digest, controller) != (bundle.digest, bundle.controller):
+        if known is None or (known.digest, controller) != (bundle.digest, bundle.origin.controller):
             return True
         has_expired = bundle.due_s is not None and time.monotonic() - bundle.due_s >= LIFETIME_S
         if has_expired or self._announcer.is_installed(known.ingress):
             return True
-        return bool(bundle.committed_s and self._sessions) and not is_active(self._name, known.gateways, self._sessions)
+        return bool(bundle.committed_s and self._sessions) and not self._is_active(known)
+
+    def _is_active(self, port: Takeover) -> bool:
+        return is_active(self._name, port.gateways, port.senders, self._sessions)
 
     def _drop(self, bridge: Bundles, ports: Sequence[str]) -> None:
         bundles = [self._bundles.pop(port) for port in ports]
         for bundle in bundles:
             if bundle.committed_s is not None:
-                groups = map(flow_copies.delete_group, bundle.groups)
+                groups = map(flow_copies.delete_group, bundle.content.groups)
                 bridge.apply((flow_copies.delete_flows(COOKIE | bundle.number), *groups))
             else:
                 bridge.discard(bundle.number)
@@ -147,18 +164,21 @@ class Standby:
     async def _commit(self, bridge: Bundles) -> None:
         decision, now_s = self._chassis.forwarding.decision, time.monotonic()
         may_serve = decision.may_probe and decision.has_current_flows and self._catalog.is_current
-        # If this gateway has lost all its tunnels, the other sessions fail within one interval of the first.
+        # A gateway that works keeps its routers until it has computed the change, and so do the senders.
+        failed = {peer for peer, is_up in self._sessions.items() if is_up is False}
+        failed |= {peer for peer, message in self._peers.messages.items() if message.has_failed}
         bfd, replies = self._chassis.cluster.bfd, []
         for port, bundle in self._bundles.items():
             if bundle.committed_s is not None:
                 continue
-            if not is_active(self._name, self._catalog.ports[port].gateways, self._sessions):
+            known = self._catalog.ports[port]
+            if not self._is_active(known):
                 bundle.due_s = None
             elif bundle.due_s is None:
-                bundle.due_s = now_s + bfd.detect_ms / bfd.mult / 1000
-            elif now_s >= bundle.due_s and may_serve:
+                bundle.due_s = now_s + delay_s(self._name, known.gateways, bfd)
+            elif now_s >= bundle.due_s and may_serve and bundle.origin.source in failed:
                 bundle.committed_s = now_s
-                bridge.apply([bundle.expiry])
+                bridge.apply([bundle.content.expiry])
                 replies.append(bridge.commit(bundle.number))
         if replies:
             errors = list(filter(None, await asyncio.gather(*replies)))
@@ -205,7 +225,9 @@ class Standby:
         spec, version = self._chassis.controller_spec, self._chassis.assumptions.internals.version
         if not self._chassis.assumptions.internals.has_copyable_flows:
             raise ValueError(f"takeovers are not prepared with OVN {version}")
-        controller, lasts_s = daemon.find(spec), await self._idle_timeout_s() / 2
+        if (said := self._peers.messages.get(source)) is None or not said.gives_flows:
+            raise ValueError("its agent does not offer them")
+        origin = _Origin(source=source, controller=daemon.find(spec), lasts_s=await self._idle_timeout_s() / 2)
         meters = {name: number for number, name in (await state.numbered(spec, "meter")).items()}
         async with asyncio.timeout(ANSWER_S), Connection(self._socket, OPENFLOW15) as own:
             with closing(await self._connect[source]()) as channel:
@@ -217,34 +239,19 @@ class Standby:
                     if copy.problem:
                         self._refuse(port, copy.problem)
                     elif copy.flows:
-                        cookies = (
-                            (each, port.ingress.datapath_key) for each in (port.redirect_cookie, port.port_cookie)
-                        )
-                        flows = list(map(flow_copies.parse_flow, await flow_copies.describe_flows(own, cookies)))
-                        renew_s = time.monotonic() + (lasts_s if port.port in self._bundles else SECOND_COPY_S)
-                        local = Local(flows=flows, meters=meters, free_groups=self._groups)
-                        await self._load(bridge, port, copy, local, controller=controller, renew_s=renew_s)
+                        local = Local(flows=await _physical_flows(own, port), meters=meters, free_groups=self._groups)
+                        await self._load(bridge, port, copy, local, origin)
 
-    async def _load(
-        self,
-        bridge: Bundles,
-        port: Takeover,
-        copy: FlowCopy,
-        local: Local,
-        *,
-        controller: daemon.Running | None,
-        renew_s: float,
-    ) -> None:
+    async def _load(self, bridge: Bundles, port: Takeover, copy: FlowCopy, local: Local, origin: _Origin) -> None:
         """Fill a bundle, and use it instead of the port's earlier one unless that is about to be committed."""
         number = next(self._numbers)
         try:
-            messages, groups, expiry = bundle_of(port, copy, local, number)
+            messages, content = bundle_of(port, copy, local, number)
         except ValueError as error:
             self._refuse(port, str(error))
             return
-        bundle = _Bundle(
-            number=number, digest=port.digest, groups=groups, expiry=expiry, controller=controller, renew_s=renew_s
-        )
+        renew_s = time.monotonic() + (origin.lasts_s if port.port in self._bundles else SECOND_COPY_S)
+        bundle = _Bundle(number=number, digest=port.digest, content=content, origin=origin, renew_s=renew_s)
         try:
             if problem := await bridge.load(bundle.number, messages):
                 self._refuse(port, problem)
@@ -264,6 +271,8 @@ class Standby:
         root = root_row(replica) if replica is not None else None
         if root is not None and (value := root["other_config"].get(IDLE_TIMEOUT_KEY, "")).isdecimal() and int(value):
             return int(value)
+        if repair_pause.is_active:
+            raise ValueError(f"{IDLE_TIMEOUT_KEY} is not set, and the cluster is paused")
         setting = f"other_config:{IDLE_TIMEOUT_KEY}={IDLE_TIMEOUT_S}"
         await run("ovs-vsctl", f"--db={self._conf_db}", "set", "Open_vSwitch", ".", setting)
         return IDLE_TIMEOUT_S
@@ -282,6 +291,11 @@ class Standby:
         if report != self._reported:
             self._reported = report
             _log.info(PREPARED, extra=report)
+
+
+async def _physical_flows(bridge: Connection, port: Takeover) -> list[flow_copies.Flow]:
+    cookies = ((each, port.ingress.datapath_key) for each in (port.redirect_cookie, port.port_cookie))
+    return list(map(flow_copies.parse_flow, await flow_copies.describe_flows(bridge, cookies)))
 
 
 async def _delete_leftovers(bridge: Bundles) -> None:

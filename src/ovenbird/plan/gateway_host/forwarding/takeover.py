@@ -5,13 +5,17 @@ from the standby's only in the logical flows that test `is_chassis_resident` for
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
+from ovenbird.model.cluster import Bfd
 from ovenbird.plan.gateway_host.announcing.schedule import Ingress
 from ovenbird.plan.gateway_host.forwarding.orders import outranking
 
 REDIRECT_PREFIX = "cr-"
+SMALL_SITE_S = 0.05
+"""At a small site, ovn-controller has installed its own flows by then."""
 _RESIDENT = re.compile(r'is_chassis_resident\("([^"]*)"\)')
 _DEPENDS_ON_MORE = re.compile(r"!\s*is_chassis_resident|!\s*\([^)]*is_chassis_resident|@")
 """A flow that only a standby has would have to be removed. A port group has other members on each host."""
@@ -28,6 +32,8 @@ class Takeover:
     ingress: Ingress
     gateways: tuple[str, ...]
     """By descending priority."""
+    senders: frozenset[str]
+    """The hosts with workloads behind it (ovn-sb(5), `ref_chassis`)."""
     redirect_cookie: int
     port_cookie: int
     """The cookies of the physical flows of its chassisredirect port, and of the port itself."""
@@ -66,7 +72,20 @@ def source_for(gateway: str, order: Sequence[str], sessions: Mapping[str, bool |
     return alive[0] if len(alive) == 1 else ""
 
 
-def is_active(gateway: str, order: Sequence[str], sessions: Mapping[str, bool | None]) -> bool:
-    """Return whether ovn-controller will make a gateway the active one. It never does without a live BFD session."""
+def is_active(
+    gateway: str, order: Sequence[str], senders: Collection[str], sessions: Mapping[str, bool | None]
+) -> bool:
+    """Return whether ovn-controller will make a gateway the active one.
+
+    It never does without a live BFD session to another gateway of the port, or to one of its senders.
+    """
     is_first = gateway in order and all(sessions.get(peer) is False for peer in outranking(gateway, order))
-    return is_first and any(sessions.values())
+    return is_first and any(map(sessions.get, chain(order, senders)))
+
+
+def delay_s(gateway: str, order: Sequence[str], bfd: Bfd) -> float:
+    """Return for how long a gateway must have been the active one before it uses the copies."""
+    if order[0] == gateway:
+        return SMALL_SITE_S
+    # If this gateway has lost all its tunnels, the other sessions fail within one interval of the first.
+    return bfd.detect_ms / bfd.mult / 1000

@@ -71,6 +71,10 @@ class Message:
     """The UUID of SB_Global. After a restore from a backup, the gateways that have SB may have the older priorities."""
     outdated_at: int | None = None
     """While the sender's priorities may be outdated: the last nb_cfg that it has seen."""
+    has_failed: bool = False
+    """Whether it has lost its flows, or one of its physical networks."""
+    gives_flows: bool = False
+    """Whether a standby may ask for its flows. Version 0.2.0 would close that standby's replication stream."""
 
     def addressed(self, heard: Message, grants: Grants | None, now_s: float) -> Message:
         """Return this message for one recipient, given the last one from it."""
