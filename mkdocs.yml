@@ -160,6 +160,7 @@ nav:
   - Explanation:
       - explanation/architecture.md
       - explanation/failover.md
+      - explanation/ip-probes.md
       - explanation/prepared-takeover.md
       - explanation/neighbors.md
       - explanation/databases-down.md
