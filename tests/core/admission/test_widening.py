@@ -1,5 +1,6 @@
 """`plan` says when a change widens access, and says nothing when it does not."""
 
+from ipaddress import IPv4Address
 from itertools import product
 
 import pytest
@@ -106,3 +107,28 @@ def packets(rule: InRule) -> set[tuple[str, int, str]]:
 @given(rules, st.lists(rules, max_size=5))
 def test_rule_exceeds_others_exactly_if_it_allows_another_packet(rule: InRule, others: list[InRule]) -> None:
     assert bool(exceeding([rule], others)) == bool(packets(rule).difference(*map(packets, others)))
+
+
+def allowlist(*more: str) -> str:
+    peers = [f"{IPv4Address('198.18.0.1') + 2 * at}/32" for at in range(5000)]
+    return group(f"in: [{{protocol: tcp, ports: [443], from: [{', '.join((*peers, *more))}]}}]")
+
+
+def test_only_the_new_addresses_of_a_long_list_are_named() -> None:
+    (found,) = widens(allowlist(), allowlist("192.0.2.1/32"))
+    assert found == "SecurityGroup/g: its ports may now receive tcp 443 from 192.0.2.1/32"
+    assert widens(allowlist("192.0.2.0/25", "192.0.2.128/25"), allowlist("192.0.2.0/24")) == []
+
+
+def test_widest_prefixes_of_a_new_long_list_are_named_first() -> None:
+    (found,) = widens(group(""), allowlist("0.0.0.0/0"))
+    assert "tcp 443 from 0.0.0.0/0,198.18.0.1/32," in found
+    assert found.endswith(" and 4991 more")
+
+
+def test_many_replaced_rules_are_compared() -> None:
+    def of_ports(peer: str) -> list[InRule]:
+        return [InRule.model_validate({"protocol": "tcp", "ports": [at], "from": [peer]}) for at in range(1, 20_001)]
+
+    narrow, wide = of_ports("10.0.0.0/24"), of_ports("10.0.0.0/8")
+    assert (exceeding(narrow, wide), exceeding(wide, narrow)) == ([], wide)

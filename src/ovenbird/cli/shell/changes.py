@@ -16,6 +16,8 @@ _CHOSEN = ("address", "mac")
 """Fields that admission allocates if they are not declared."""
 ORDER = ("create", "update", "delete", "unchanged")
 _MAX_WIDENINGS = 20
+_MAX_WHOLE = 400
+"""Of a field whose two values need more characters, only the difference is shown."""
 
 
 def subject(change: Mapping[str, Any]) -> str:
@@ -46,6 +48,8 @@ def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
             asked = fields.get(name) or fields.get(f"external.{name}") or ()
             if new not in asked:
                 yield f"{name}: {_transition(action, old, new)} (assigned)"
+        elif action == "update" and None not in (old, new) and len(_transition(action, old, new)) > _MAX_WHOLE:
+            yield from _differences(field, old, new)
         elif action != "update" or name not in _CHOSEN or None not in (old, new):
             yield f"{field}: {_transition(action, old, new)}"
         elif chosen := fields.get(f"assigned.{name}"):
@@ -53,6 +57,35 @@ def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
                 yield f"{field}: {_transition(action, chosen[0], new)}"
         else:
             yield f"{field}: {scalar(old or new)} (unchanged, {'now' if old is None else 'no longer'} declared)"
+
+
+def _differences(path: str, old: Any, new: Any) -> Iterator[str]:
+    """Yield the parts of a value that have changed, each with its path."""
+    if isinstance(old, Mapping) and isinstance(new, Mapping):
+        for key in {**old, **new}:
+            if old.get(key) != new.get(key):
+                yield from _differences(f"{path}.{key}", old.get(key), new.get(key))
+    elif isinstance(old, list) and isinstance(new, list):
+        gone, added = _missing(old, new), _missing(new, old)
+        if len(gone) == len(added) == 1 and isinstance(old[gone[0]], Mapping):
+            yield from _differences(f"{path}[{added[0]}]", old[gone[0]], new[added[0]])
+        elif gone or added:
+            yield from (f"{path}: - {scalar([with_empties(old[at])])}" for at in gone)
+            yield from (f"{path}: + {scalar([with_empties(new[at])])}" for at in added)
+        else:
+            yield f"{path}: the same items in another order"
+    else:
+        yield f"{path}: {_transition('update', old, new)}"
+
+
+def _missing(items: Sequence[Any], others: Sequence[Any]) -> list[int]:
+    """Return the positions of the items that another list lacks."""
+    left, found = Counter(map(repr, others)), []
+    for at, text in enumerate(map(repr, items)):
+        left[text] -= 1
+        if left[text] < 0:
+            found.append(at)
+    return found
 
 
 def _transition(action: str, old: Any, new: Any) -> str:

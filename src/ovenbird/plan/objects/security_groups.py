@@ -1,8 +1,12 @@
 """What security groups allow, and which changes widen it. Pure."""
 
+from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
-from ipaddress import ip_network
+from heapq import nlargest
+from operator import itemgetter
+from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
 
 from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, LoadBalancer, Network, Port, Router, SecurityGroup
@@ -21,6 +25,8 @@ _FIRST_IPV6 = 1 << 32
 _ANY_ADDRESS = ((0, _FIRST_IPV6 + (1 << 128)),)
 _MAX_PAIRS = 10_000
 """Comparing this many pairs of rules takes 0.05 s, during which the agent is blocked."""
+_MAX_PEERS = 10
+"""Of more addresses, a message names only the widest prefixes."""
 ANY_PREFIXES = ("0.0.0.0/0", "::/0")
 
 
@@ -56,35 +62,76 @@ def exceeding(
     """
     known = set(allowed)
     changed = [rule for rule in dict.fromkeys(rules) if rule not in known]
-    matches = [_match(rule) for rule in known] if changed else []
-    return [rule for rule in changed if not _is_covered(_match(rule), matches, prefixes_of)]
+    coverage = _Coverage(map(_match, known if changed else ()))
+    return [rule for rule in changed if not coverage.includes(_match(rule), prefixes_of)]
 
 
-def _is_covered(wanted: _Match, allowed: Sequence[_Match], prefixes_of: Callable[[str], Iterable[str]]) -> bool:
-    for start, end in wanted.services:
-        near = [(span, each) for each in allowed for span in each.services if span[0] < end and start < span[1]]
-        # Fewer rules apply only where one of them ends, so it is enough to test those services.
-        for service in {start, *(span[1] for span, _ in near if span[1] < end)}:
-            applying = [each for span, each in near if span[0] <= service < span[1]]
-            addresses = sorted(span for each in applying for span in each.addresses)
-            if not applying or not _contains(addresses, wanted.addresses):
-                return False
-            if _contains(addresses, _ANY_ADDRESS):
-                continue  # `prefixes_of` may have to read every port of a group
-            unnamed = set(wanted.groups).difference(*(each.groups for each in applying))
-            if not all(_contains(addresses, map(_addresses, prefixes_of(group))) for group in unnamed):
-                return False
-    return True
+class _Peers(NamedTuple):
+    addresses: Sequence[Span]
+    """Ascending, and neither overlapping nor adjacent."""
+    groups: frozenset[str]
 
 
-def _contains(ordered: Sequence[Span], wanted: Iterable[Span]) -> bool:
+class _Coverage:
+    """What some rules allow together. A query reads only those for its services, and bisects their addresses."""
+
+    def __init__(self, matches: Iterable[_Match]) -> None:
+        by_span = defaultdict[Span, list[_Match]](list)
+        for match in matches:
+            for span in match.services:
+                by_span[span].append(match)
+        # A rule with many ports has the same peers for each of them.
+        known: dict[tuple[int, ...], _Peers] = {}
+        self._peers: dict[Span, _Peers] = {}
+        for span, alike in by_span.items():
+            if (key := tuple(map(id, alike))) not in known:
+                addresses = _merged(each for match in alike for each in match.addresses)
+                known[key] = _Peers(addresses, frozenset(group for match in alike for group in match.groups))
+            self._peers[span] = known[key]
+        self._ranges = [span for span in by_span if span[1] - span[0] > 1]
+
+    def includes(self, wanted: _Match, prefixes_of: Callable[[str], Iterable[str]]) -> bool:
+        """Return whether a rule allows nothing more."""
+        for start, end in wanted.services:
+            service = start
+            while service < end:
+                spans = [span for span in self._ranges if span[0] <= service < span[1]]
+                spans += self._peers.keys() & {(service, service + 1)}
+                if not spans or not _are_covered(wanted, [self._peers[span] for span in spans], prefixes_of):
+                    return False
+                service = min(span[1] for span in spans)  # fewer rules apply only where one of them ends
+        return True
+
+
+def _are_covered(wanted: _Match, allowed: Sequence[_Peers], prefixes_of: Callable[[str], Iterable[str]]) -> bool:
+    if not _contain(allowed, wanted.addresses):
+        return False
+    if _contain(allowed, _ANY_ADDRESS):
+        return True  # `prefixes_of` may have to read every port of a group
+    unnamed = set(wanted.groups).difference(*(each.groups for each in allowed))
+    return all(_contain(allowed, map(_addresses, prefixes_of(group))) for group in unnamed)
+
+
+def _merged(spans: Iterable[Span]) -> list[Span]:
+    merged: list[Span] = []
+    for start, end in sorted(spans):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(merged[-1][1], end)
+        else:
+            merged.append((start, end))
+    return merged
+
+
+def _contain(allowed: Sequence[_Peers], wanted: Iterable[Span]) -> bool:
     for start, end in wanted:
         reached = start
-        for low, high in ordered:
-            if low <= reached < high:
-                reached = high
-        if reached < end:
-            return False
+        while reached < end:
+            before = reached
+            for addresses, _ in allowed:
+                if at := bisect_right(addresses, reached, key=itemgetter(0)):
+                    reached = max(reached, addresses[at - 1][1])
+            if reached == before:
+                return False
     return True
 
 
@@ -94,9 +141,10 @@ def _match(rule: Rule) -> _Match:
 
 
 def _addresses(prefix: str) -> Span:
-    network = ip_network(prefix)
-    start = int(network.network_address) + (_FIRST_IPV6 if network.version == 6 else 0)
-    return start, start + network.num_addresses
+    address, _, length = prefix.partition("/")
+    family, bits, first = (AF_INET6, 128, _FIRST_IPV6) if ":" in address else (AF_INET, 32, 0)
+    start = first + int.from_bytes(inet_pton(family, address))  # ten times as fast as `ipaddress`
+    return start, start + (1 << bits - int(length or bits))
 
 
 def _services(rule: Rule) -> list[Span]:
@@ -148,8 +196,24 @@ def rule_phrase(rule: Rule) -> str:
     protocol = f"protocol {rule.protocol}" if rule.protocol.isdigit() else rule.protocol
     which = ",".join(map(str, rule.ports or rule.types))
     what = "everything" if protocol == "any" else f"{protocol} {which}" if which else f"all {protocol}"
-    peers = ",".join((*rule.peers, *(f"SecurityGroup/{name}" for name in rule.groups)))
-    return f"{what} {'from' if isinstance(rule, InRule) else 'to'} {peers or 'any address'}"
+    shown, more = rule.peers, ""
+    if len(shown) > _MAX_PEERS:
+        shown, more = tuple(nlargest(_MAX_PEERS, shown, key=_size)), f" and {len(shown) - _MAX_PEERS} more"
+    peers = ",".join((*shown, *(f"SecurityGroup/{name}" for name in rule.groups)))
+    return f"{what} {'from' if isinstance(rule, InRule) else 'to'} {peers or 'any address'}{more}"
+
+
+def _size(prefix: str) -> int:
+    start, end = _addresses(prefix)
+    return end - start
+
+
+def _added(rule: Rule, before: Rule) -> Rule | None:
+    """Return the part of a rule with a long list that is new, if nothing but that list has changed."""
+    if len(rule.peers) <= _MAX_PEERS or not before.peers or rule.model_copy(update={"peers": before.peers}) != before:
+        return None
+    known = set(before.peers)
+    return rule.model_copy(update={"peers": tuple(peer for peer in rule.peers if peer not in known), "groups": ()})
 
 
 _Groups = tuple[str, ...]
@@ -205,6 +269,8 @@ class _Comparison:
     def _rules(self, verb: str, old: Sequence[Rule], new: Sequence[Rule]) -> Iterator[str]:
         if wider := exceeding(new, old, self._prefixes):
             replaced = predecessors(old, new)[wider[0]] if len(wider) == 1 else ()
+            if len(replaced) == 1 and (added := _added(wider[0], replaced[0])):
+                wider, replaced = [added], ()
             was = f" (before: {rule_phrase(replaced[0])})" if len(replaced) == 1 else ""
             yield f"its ports may now {verb} {_phrases(wider)}{was}"
 
