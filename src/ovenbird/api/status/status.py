@@ -95,10 +95,13 @@ from ovenbird.plan.status.rules.gateways import (
 from ovenbird.plan.status.rules.hosts import sender_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
 from ovenbird.process.agent_state import stalled_disks, withheld
+from ovenbird.process.shared_runs import SharedRuns
 from ovenbird.process.system.cpu_time import Lateness
 
 MAX_DRIFT_SHOWN = 5
 CACHE_S = 1.0
+SHARE_S = 0.5
+"""How long a reader may wait for the snapshot of other readers to end, before its own begins."""
 NO_BINDING = Binding()
 
 
@@ -114,6 +117,7 @@ class StatusReporter:
         self._pacemaker = StatusCache()
         self._learned = LearnedAddresses(service.sb.client)
         self._settings = lru_cache(1)(lambda index, _version: setting_warnings(index))
+        self._reports = SharedRuns(self._report, max_delay_s=SHARE_S)
         self._cache_lock = asyncio.Lock()
         self._cache: tuple[float, Snapshot, Health] | None = None
         service.nb.subscribe(self._on_nb_change)
@@ -125,7 +129,10 @@ class StatusReporter:
         self._northd.on_nb_change(change)
 
     async def report(self) -> Status:
-        """Return the response to `GET /v1/status`."""
+        """Return the response to `GET /v1/status`. Concurrent readers share it, and must not change it."""
+        return await self._reports.result()
+
+    async def _report(self) -> Status:
         snapshot = await self.take_snapshot()
         health = evaluate_health(snapshot)
         latest = latest_changes(self._service.store.state.gateway_changes)

@@ -1,0 +1,51 @@
+"""Concurrent callers share a run, but never one that began before their call."""
+
+import asyncio
+
+import pytest
+
+from ovenbird.process.shared_runs import SharedRuns
+
+
+class Work:
+    def __init__(self):
+        self.runs, self.begun, self.may_end = 0, asyncio.Event(), asyncio.Event()
+
+    async def __call__(self):
+        self.runs = number = self.runs + 1
+        self.begun.set()
+        if number == 1:
+            await self.may_end.wait()
+        return number
+
+
+async def test_callers_during_a_run_share_the_next_one():
+    work = Work()
+    shared = SharedRuns(work, max_delay_s=600)
+    first = asyncio.create_task(shared.result())
+    await work.begun.wait()
+    later = asyncio.gather(*(shared.result() for _ in range(50)))
+    work.may_end.set()
+    assert (await first, await later, await shared.result()) == (1, [2] * 50, 3)
+
+
+async def test_run_that_hangs_delays_the_next_one_only_briefly():
+    work = Work()
+    shared = SharedRuns(work, max_delay_s=0.01)
+    first = asyncio.create_task(shared.result())
+    await work.begun.wait()
+    assert await shared.result() == 2
+    work.may_end.set()
+    assert await first == 1
+
+
+async def test_caller_that_is_cancelled_takes_nothing_from_the_others():
+    work = Work()
+    shared = SharedRuns(work, max_delay_s=600)
+    gone, waiting = (asyncio.create_task(shared.result()) for _ in range(2))
+    await work.begun.wait()
+    gone.cancel()
+    work.may_end.set()
+    assert await waiting == 1
+    with pytest.raises(asyncio.CancelledError):
+        await gone
