@@ -87,6 +87,21 @@ def test_backup_and_export_need_no_fsync_of_a_directory_but_report_its_io_error(
         assert asyncio.run(verify(file)) == about
 
 
+def test_backup_whose_archive_differs_from_the_databases_is_not_kept(
+    tier: Central, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def pack_truncated(directory: Path, archive: Path, pack=backups._pack) -> None:
+        content = (directory / "nb.db").read_bytes()
+        (directory / "nb.db").write_bytes(content[:-10])
+        pack(directory, archive)
+        (directory / "nb.db").write_bytes(content)
+
+    monkeypatch.setattr(backups, "_pack", pack_truncated)
+    with pytest.raises(UserError, match="not a valid backup"):
+        asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "new/b.tar.gz"))
+    assert list((tmp_path / "new").iterdir()) == []
+
+
 def test_restore_brings_back_deleted_and_changed_objects_with_their_addresses(tier: Central, tmp_path: Path) -> None:
     def run(*words: str, given: str = ""):
         done = ovenbird(*words, server=tier.socket(), given=given)

@@ -143,8 +143,7 @@ class Backups:
             Path(directory, METADATA_FILE).write_text(json.dumps(about))
             archive = Path(directory, "whole")
             await asyncio.to_thread(_pack, Path(directory), archive)
-            # The size limit must never stop a cluster from backing itself up.
-            await verify(archive, limit_mib=sum(Path(directory, name).stat().st_size for name in _CONTENT) // MIB + 2)
+            await asyncio.to_thread(_compare, Path(directory), archive)
             await asyncio.to_thread(move_into_place, archive, file)
         _log.info(BACKUP_MADE, extra={"file": str(file), "revision": metadata.revision, "bytes": file.stat().st_size})
         if to is None:
@@ -207,6 +206,22 @@ def _pack(directory: Path, archive: Path) -> None:
         for name in _CONTENT:
             packed.add(directory / name, name)
     archive.chmod(0o600)
+
+
+def _compare(directory: Path, archive: Path) -> None:
+    """Raise UserError unless an archive has exactly the files of a directory, whose databases have been opened."""
+    # The size limit must never stop a cluster from backing itself up.
+    limit_mib, missing = sum((directory / name).stat().st_size for name in _CONTENT) // MIB + 2, set(_CONTENT)
+    try:
+        for member in members(archive, limit_mib):
+            if member.name in missing:
+                with (directory / member.name).open("rb") as original:
+                    if all(original.read(len(chunk)) == chunk for chunk in member.chunks) and not original.read(1):
+                        missing.remove(member.name)
+    except BadArchive as error:
+        raise _bad_backup_error(archive, str(error)) from error
+    if missing:
+        raise _bad_backup_error(archive, f"not written correctly: {', '.join(sorted(missing))}")
 
 
 @dataclass(frozen=True, slots=True)
