@@ -14,6 +14,7 @@ from typing import Any, ClassVar
 
 import click
 from click.core import ParameterSource
+lazy from click.shell_completion import CompletionItem
 
 from ovenbird import __version__
 from ovenbird.cli.commands import INTERNAL, SECTIONS, Entry
@@ -84,6 +85,12 @@ class LazyGroup(SuggestingGroup):
         for heading, section in SECTIONS.items():
             with formatter.section(heading):
                 formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in section.items()])
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Complete the names of commands without importing them, and the options."""
+        names = (name for name in self.list_commands(ctx) if name.startswith(incomplete))
+        commands = [CompletionItem(name, help=self.TABLE[name].summary) for name in names]
+        return commands + click.Command.shell_complete(self, ctx, incomplete)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. On a broken pipe, exit as shells expect before click turns it into status 1."""

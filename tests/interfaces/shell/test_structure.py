@@ -59,6 +59,15 @@ def complete(line: str) -> list[str]:
     return [each.partition(",")[2] for each in done.out.split()]
 
 
+def test_command_names_are_completed_without_importing_the_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(type(cli), "get_command", lambda *_: pytest.fail("a command was imported"))
+    context = click.Context(cli)
+    assert [(each.value, each.help) for each in cli.shell_complete(context, "pla")] == [
+        ("plan", "Show what apply would change.")
+    ]
+    assert [each.value for each in cli.shell_complete(context, "--la")] == ["--lab"]
+
+
 @pytest.fixture
 def requests(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
     """Record the requests that commands send."""
