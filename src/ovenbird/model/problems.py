@@ -1,7 +1,7 @@
 """Sorts input problems and collapses similar ones into a count.
 
 A bad export can have the same mistake on each of 100,000 lines. A problem that is the only one of its type is never
-dropped.
+dropped from a list.
 """
 
 import re
@@ -10,6 +10,8 @@ from collections.abc import Iterable, Sequence
 
 from ovenbird.model.errors import Problem
 
+MAX_PROBLEMS = 10_000
+"""A file is not checked any further once it has more."""
 MAX_SIMILAR = 10
 """Number of similar problems that are listed individually."""
 _MAX_NAMES = 5

@@ -10,11 +10,12 @@ from hypothesis import strategies as st
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.text import decoded
+from ovenbird.model.input.yaml import MAX_VALUES
 from ovenbird.model.input.yaml_text import yaml_documents, yaml_text
 from ovenbird.model.manifests.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Network, Port
-from ovenbird.model.problems import MAX_SIMILAR, collapse_similar, count_text
+from ovenbird.model.problems import MAX_PROBLEMS, MAX_SIMILAR, collapse_similar, count_text
 
 PORT = "kind: Port\nname: vm1\nspec: {network: blue}\n"
 CLEAN = [("Port", "vm1", Port(network="blue"))]
@@ -188,3 +189,17 @@ def test_similar_problems_are_collapsed_and_others_are_shown() -> None:
     assert other.message == "'network' is missing"
     assert count_text(caught.value.problems) == "5001 problems"
     assert collapse_similar(caught.value.problems) == list(caught.value.problems)
+
+
+@pytest.mark.parametrize("item", ["1", "{}", "{kind: Port, name: p, spec: {network: &a blue}}"])
+def test_file_with_too_many_problems_is_not_checked_to_its_end(item: str) -> None:
+    with pytest.raises(UserError) as caught:
+        parse_documents(f"[{','.join([item] * 2 * MAX_PROBLEMS)}]", "f.yaml")
+    assert MAX_PROBLEMS < int(caught.value.message.split()[0]) < MAX_PROBLEMS + 5
+    assert "the rest of the file was not checked" in [each.message for each in caught.value.problems]
+
+
+def test_list_with_too_many_values_is_refused_while_it_is_read() -> None:
+    with pytest.raises(UserError) as caught:
+        parse_documents(f"[{'1,' * (MAX_VALUES + 1)} the end is missing", "f.yaml")
+    assert [each.message for each in caught.value.problems] == ["a list has more than 100,000 values"]

@@ -16,6 +16,7 @@ from ovenbird.model.input.field_hints import SYNONYMS, fits, mapping_hint, unit_
 from ovenbird.model.input.spellings import fields_of
 from ovenbird.model.input.text import lookalike_hint
 from ovenbird.model.input.yaml import Path
+from ovenbird.model.problems import MAX_PROBLEMS
 
 NAME_RULE = "a name has 1 to 63 characters (a-z, 0-9, '-' and '.') and starts and ends with a letter or digit"
 
@@ -50,7 +51,7 @@ def explain(error: ValidationError, model: type[BaseModel], texts: Mapping[Path,
     """
     return [
         explain_one(each, model, (texts or {}).get(tuple(each["loc"]), ""))
-        for each in error.errors(include_url=False)
+        for each in error.errors(include_url=False)[: MAX_PROBLEMS + 1]
         if not (each["type"] == "too_short" and each["input"])  # its items are invalid, and each is reported separately
     ]
 

@@ -11,6 +11,7 @@ documents. The result contains only dict, tuple, str, int, float, bool and None.
 
 import contextlib
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -29,9 +30,12 @@ from yaml.events import (
 
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.text import lookalike_hint
+from ovenbird.model.problems import MAX_PROBLEMS
 
 MAX_CHARACTERS = 32 * 1024 * 1024
 MAX_DEPTH = 16
+MAX_VALUES = 100_000
+"""The limit for one list, apart from its mappings. Each value can become a problem with a message."""
 
 Path = tuple[str | int, ...]
 
@@ -85,23 +89,25 @@ class Located:
             for part, each in value.items() if isinstance(value, dict) else enumerate(value):
                 self.copy(each, (*old, part), (*new, part))
 
-    def items(self, path: Path) -> list[Located]:
-        """Return the items of the list at a path, each as a separate document."""
+    def items(self, path: Path) -> Iterator[Located]:
+        """Yield the items of the list at a path, each as a separate document."""
         listed = self.value
         for part in path:
             listed = listed[part]
-        depth = len(path)
-        parts = {at: Located(line=self.lines[*path, at], value=value) for at, value in enumerate(listed)}
+        depth, parts = len(path), defaultdict[str | int, Located](lambda: Located(line=0))
         for at, line in self.lines.items():
             if len(at) > depth + 1 and at[:depth] == path:
-                parts[int(at[depth])].lines[at[depth + 1 :]] = line
+                parts[at[depth]].lines[at[depth + 1 :]] = line
         for at, text in self.texts.items():
             if len(at) > depth + 1 and at[:depth] == path:
-                parts[int(at[depth])].texts[at[depth + 1 :]] = text
+                parts[at[depth]].texts[at[depth + 1 :]] = text
         for at in self.braced:
             if len(at) > depth + 1 and at[:depth] == path:
-                parts[int(at[depth])].braced.add(at[depth + 1 :])
-        return list(parts.values())
+                parts[at[depth]].braced.add(at[depth + 1 :])
+        for index, value in enumerate(listed):
+            located = parts[index]
+            located.line, located.value = self.lines[*path, index], value
+            yield located
 
 
 class _TooDeep(Exception):
@@ -255,6 +261,8 @@ class _Builder:
             self._lines[at] = event.start_mark.line + 1
             if event.__class__ is MappingStartEvent and _starts_with_brace(event):
                 self._braced.add(at)
+            elif len(found) >= MAX_VALUES and event.__class__ is not MappingStartEvent:
+                raise _malformed(self._file, self._lines[at], f"a list has more than {MAX_VALUES:,} values", "split it")
             found.append(self._value(event, at))
         return tuple(found)
 
@@ -267,8 +275,9 @@ class _Builder:
         return value
 
     def _problem(self, event: Any, message: str, hint: str) -> None:
-        line = event.start_mark.line + 1
-        self.problems.append(Problem(message=message, file=self._file, line=line, hint=hint))
+        if len(self.problems) <= MAX_PROBLEMS:
+            line = event.start_mark.line + 1
+            self.problems.append(Problem(message=message, file=self._file, line=line, hint=hint))
 
 
 def _starts_with_brace(event: Any) -> bool:

@@ -7,7 +7,7 @@ of the file with its line. Rules that involve several objects are in `ovenbird.p
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import starmap
+from itertools import islice, starmap
 from typing import Any, Protocol
 
 from pydantic import ValidationError
@@ -19,7 +19,7 @@ from ovenbird.model.input.yaml import Located, Path, load
 from ovenbird.model.input.yaml_text import yaml_documents
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.kinds import KINDS, Declared, Key, Router, Spec
-from ovenbird.model.problems import collapse_similar, count_text
+from ovenbird.model.problems import MAX_PROBLEMS, collapse_similar, count_text
 
 _NAME = re.compile(NAME_PATTERN)
 _FIELDS = frozenset({"kind", "name", "spec"})
@@ -75,6 +75,9 @@ def parse_documents(text: str, file: str = "") -> tuple[Document, ...]:
         if (key := reader.key) and (before := first.setdefault(key, each)) is not each:
             message = f"declared twice; first on line {before.line}"
             problems.append(reader.problem(message, ("name",), "remove the duplicate"))
+        if len(problems) > MAX_PROBLEMS:
+            problems.append(Problem(message="the rest of the file was not checked", file=file, line=each.line))
+            break
     if problems:
         raise bad_input(file, problems)
     return tuple(documents)
@@ -186,7 +189,7 @@ class _Reader:
             self._report("'name' must be a string", ("name",), hint)
 
     def _explain_fields(self, value: dict[str, Any]) -> None:
-        for each in value.keys() - _FIELDS:
+        for each in islice(value.keys() - _FIELDS, MAX_PROBLEMS + 1):
             if each == "metadata":
                 hint = "put 'name' at the top level, next to 'kind'"
             elif each in _OUTPUT_ONLY_FIELDS:
