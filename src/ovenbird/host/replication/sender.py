@@ -13,6 +13,7 @@ from functools import partial
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.conntrack.table import UNAVAILABLE
+from ovenbird.host.conntrack.userspace import SMALL_TABLE
 from ovenbird.host.replication.follower import TICK_S, Follower
 from ovenbird.host.replication.peer import Peer, Snapshot
 from ovenbird.host.replication.table import PortTable
@@ -25,7 +26,7 @@ from ovenbird.process.waiting import wait_event
 
 INTERVAL_S, MOVING_INTERVAL_S = 3.0, 0.4
 REST_FACTOR, MOVING_REST_FACTOR = 10, 4
-"""After dumping the userspace datapath's table, rest at least this many times as long."""
+"""After dumping a large table of the userspace datapath, rest at least this many times as long."""
 REQUEST_S = 120.0
 """A request ends after this time even if its controller has failed."""
 LINGER_S = 8.0
@@ -109,6 +110,8 @@ class Sender:
         interval_s, factor = (MOVING_INTERVAL_S, MOVING_REST_FACTOR) if self._requests else (INTERVAL_S, REST_FACTOR)
         if not self._follower.has_events or self._problem:
             is_idle = not (self._is_continuous or self._requests or self._routes)
+            if factor * took_s > interval_s and await self._has_small_table():
+                took_s = 0.0  # it has waited for a CPU, and a long rest would leave new connections without a replica
             await self._is_woken(None if is_idle else max(interval_s, factor * took_s))
             return
         until_s = time.monotonic() + interval_s
@@ -118,6 +121,12 @@ class Sender:
                 if await self._follower.follow():
                     for peer in self._peers.values():
                         peer.offer(replace(peer.latest, taken_s=taken_s))
+
+    async def _has_small_table(self) -> bool:
+        try:
+            return await self._table.conntrack.table.count() <= SMALL_TABLE
+        except UNAVAILABLE:
+            return False
 
     async def _is_woken(self, timeout_s: float | None) -> bool:
         await wait_event(self._woken, timeout_s)
