@@ -5,10 +5,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from heapq import nlargest
+from ipaddress import IPv6Address
 from operator import itemgetter
-from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
 
+from ovenbird.model.addresses import parse_address
 from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, LoadBalancer, Network, Port, Router, SecurityGroup
 from ovenbird.model.objects.security_groups import ICMP_TYPES, InRule, OutRule, Rule, protocol_number
 from ovenbird.model.problems import first_few
@@ -142,8 +143,7 @@ def _match(rule: Rule) -> _Match:
 
 def _addresses(prefix: str) -> Span:
     address, _, length = prefix.partition("/")
-    family, bits, first = (AF_INET6, 128, _FIRST_IPV6) if ":" in address else (AF_INET, 32, 0)
-    start = first + int.from_bytes(inet_pton(family, address))  # ten times as fast as `ipaddress`
+    bits, start = (128, _FIRST_IPV6 + int(IPv6Address(address))) if ":" in address else (32, parse_address(address))
     return start, start + (1 << bits - int(length or bits))
 
 
