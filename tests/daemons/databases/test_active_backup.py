@@ -27,7 +27,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.records.losses import CHANGES_LOST
 from ovenbird.model.reports.facts import MEMBER
 from ovenbird.operations.databases.losses import Losses
-from ovenbird.ovsdb import Client, OvsdbError, Transaction
+from ovenbird.ovsdb import Client, ConnectionLost, OvsdbError, Transaction
 from ovenbird.plan.databases.lineage import Span
 from ovenbird.plan.pacemaker.record import ReplicaStatus, Term, read_term
 from ovenbird.process.agent_state import repair_pause
@@ -149,6 +149,16 @@ class Machine:
         """Count the switches in this host's copy of NB."""
         return await count(f"unix:{self.layout.database_run(Database.NB)}.sock")
 
+    async def await_switches(self, number: int) -> None:
+        """Wait until they have been replicated. The server restarts if it has to take another schema."""
+
+        async def are_there() -> bool:
+            with suppress(ConnectionLost):
+                return await self.switches() == number
+            return False
+
+        await eventually(are_there, within_s=20)
+
 
 class FailsOnce(Peers):
     """Simulates a Pacemaker that is down at the first query."""
@@ -221,11 +231,7 @@ async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_st
     await daemon.kill(server)  # the agent restarts it before Pacemaker notices
     assert await first.order("monitor") == PROMOTED
     await write(active, "two")
-
-    async def has_both() -> bool:
-        return await second.switches() == 3
-
-    await eventually(has_both, within_s=20)
+    await second.await_switches(3)
     await first.lose_power()
     assert await second.order("promote") == 0
     await write(active, "three")
@@ -425,11 +431,7 @@ async def test_replica_keeps_replicating_after_a_schema_upgrade(
         await eventually(lambda: not first.tier.northd_is_wanted, within_s=10)  # the schema is too old
         await controller.call("convert", [Database.NB.value, packaged_schema(Database.NB)], timeout_s=10)
     await write(active, "after")
-
-    async def has_both() -> bool:
-        return await second.switches() == 2
-
-    await eventually(has_both, within_s=20)
+    await second.await_switches(2)
     await eventually(lambda: second.score() == 50, within_s=20)
     await eventually(first.tier.northd.up.is_set, within_s=20)
 
@@ -682,6 +684,7 @@ async def test_damaged_file_of_the_active_host_does_not_replace_the_standbys(hos
     active, server = f"tcp:{first._cluster.address}:{Database.NB.client_port}", first.tier.members[Database.NB]
     for name in ("early", "late"):
         await write(active, name)
+    await second.await_switches(2)  # a score covers only the changes that the API has acknowledged
     await eventually(lambda: second.score() == 50, within_s=20)
     os.kill(daemon.find(server.spec).pid, signal.SIGSTOP)  # or it would write a missing file again
     DAMAGES[damage](server.file)
@@ -691,8 +694,9 @@ async def test_damaged_file_of_the_active_host_does_not_replace_the_standbys(hos
     assert "nb is damaged" in first.layout.databases_held.read_text()
     with pytest.raises(Refused, match="not in sync"):
         await Backups("pair", "h1", first.layout).make()
+    assert await second.switches() == 2
     assert [await first.order("demote"), await first.order("promote"), await second.order("promote")] == [0, 1, 0]
-    assert await count(active) == 2
+    assert (await second.switches(), await count(active)) == (2, 2)
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 2
     assert len(archives(first, Database.NB, "damaged")) == (damage != "missing")
