@@ -90,8 +90,10 @@ def decide(
     if router.requested in router.eligible:
         router = replace(router, preferred=router.requested)
     leader = router.order[0]
-    memory = _observe(router, memory, gateways, now_s)
+    memory = _observe(router, memory, now_s)
     router = with_unreported_claim(router, gateways)
+    is_claimed = router.active in router.order and router.active not in gateways.dead
+    memory = replace(memory, unclaimed_s=held_since(memory.unclaimed_s, not is_claimed, now_s))
     if memory.unaware:
         router = replace(router, eligible=router.eligible - {memory.unaware})
     has_traffic, stalled = _has_traffic(router, gateways), stalled_hosts(router, gateways)
@@ -176,7 +178,7 @@ def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gate
     return sorted(standbys, key=rank)
 
 
-def _observe(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> FailbackState:
+def _observe(router: RouterState, memory: FailbackState, now_s: float) -> FailbackState:
     """Return the memory with what the router's current state adds to it."""
     leader = router.order[0]
     if router.active == leader and not memory.settled:
@@ -188,9 +190,7 @@ def _observe(router: RouterState, memory: FailbackState, gateways: Gateways, now
     if memory.partitioned != router.partitioned:
         rejoined_s = now_s if memory.partitioned - router.partitioned else memory.rejoined_s
         memory = replace(memory, partitioned=router.partitioned, rejoined_s=rejoined_s)
-    active = with_unreported_claim(router, gateways).active
-    is_claimed = active in router.order and active not in gateways.dead
-    return replace(memory, unclaimed_s=held_since(memory.unclaimed_s, not is_claimed, now_s))
+    return memory
 
 
 def first_alive(order: Iterable[str], gateways: Gateways) -> str:
