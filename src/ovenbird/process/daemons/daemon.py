@@ -35,6 +35,7 @@ CANCELLED_START_S = 5.0
 PIDFILE_TIMEOUT_S = 3.0
 """From detaching until the pidfile is written. Short, because a daemon that dies in that time is restarted after it."""
 STOP_TIMEOUT_S = 10.0
+MONITOR_EXIT_S = 1.0
 _LOG_PREFIX = re.compile(r"^\S*\|\d+\|[^|]*\|\w+\|")
 
 
@@ -303,6 +304,7 @@ async def kill(spec: DaemonSpec) -> None:
             await wait_for_exit(running)
     except TimeoutError:
         raise Timeout(f"{spec.name} (pid {running.pid}) did not exit after SIGKILL", subject=spec.name) from None
+    await _end_monitor(spec, running)
 
 
 async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
@@ -326,6 +328,23 @@ async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
         raise Timeout(
             f"{spec.name} (pid {running.pid}) did not exit within {timeout_s:g} s", subject=spec.name
         ) from None
+    await _end_monitor(spec, running)
+
+
+async def _end_monitor(spec: DaemonSpec, ended: Running) -> None:
+    """Kill the monitor of a daemon that was ended on purpose, unless it exits too.
+
+    If its child dies while starting, a monitor takes that for the previous crash, and starts another one 10 s later.
+    """
+    monitor = process_of(ended.parent)
+    if monitor is None or monitor.started > ended.started or not is_monitor(spec, monitor):
+        return
+    try:
+        async with asyncio.timeout(MONITOR_EXIT_S):
+            await wait_for_exit(monitor)
+    except TimeoutError:
+        with suppress(ProcessLookupError):
+            os.kill(monitor.pid, SIGKILL)
 
 
 async def stop_or_kill(spec: DaemonSpec) -> None:
