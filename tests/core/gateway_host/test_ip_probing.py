@@ -1,5 +1,6 @@
 """What a gateway probes with IP packets, and what it concludes from the replies."""
 
+import math
 from collections import Counter
 from dataclasses import replace
 
@@ -7,7 +8,7 @@ import pytest
 
 from ovenbird.model.objects.kinds import ExternalNetwork
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement, Ingress, Owner
-from ovenbird.plan.gateway_host.probes.ip import IpProber, Subject, latest_sources
+from ovenbird.plan.gateway_host.probes.ip import EXTRA_ROUND_S, IpProber, Subject, latest_sources
 from ovenbird.plan.gateway_host.probes.ip_targets import ip_targets, sources_of
 from ovenbird.plan.gateway_host.probes.messages import IpNews
 
@@ -202,3 +203,63 @@ def test_router_that_was_not_among_the_probed_ones_starts_no_new_measurement_whe
     assert gateway.result.is_blocked
     gateway.run(1, nothing, sources=("pinned",))
     assert gateway.result.is_blocked
+
+
+WORKS = IpNews(working=(V4,))
+
+
+class HurriedGateway(Gateway):
+    """It also sends extra rounds, and its replies take time."""
+
+    def __init__(self):
+        super().__init__(sources=("r1", "r2", "r3"))
+        self.due_s, self.round_s, self.sent = {}, 0.0, []
+
+    def run(self, seconds, *, news=WORKS, delay_s=0.0):
+        until_s, self.sent = self.now_s + seconds, []
+        while self.now_s < until_s:
+            self.now_s += EXTRA_ROUND_S
+            arrived = {number for number, due_s in self.due_s.items() if due_s <= self.now_s}
+            is_extra = self.now_s < self.round_s
+            if is_extra and not (self.prober.awaits_replies and self.prober.needs_extra_round(arrived, self.now_s)):
+                continue
+            self.round_s = self.round_s if is_extra else self.now_s + 0.5
+            self.prober.set_subjects({V4: Subject(targets=self.targets, sources=self.sources, can_probe=True)})
+            self.prober.judge(arrived, [news], self.now_s)
+            probes = self.prober.due(self.now_s, is_extra=is_extra)
+            self.due_s |= {probe.number: self.now_s + delay_s for probe in probes}
+            self.sent += probes
+        return self.result
+
+
+def test_silence_is_noticed_early_while_another_gateway_gets_replies():
+    gateway = HurriedGateway()
+    assert gateway.run(3).is_working
+    assert len(gateway.sent) == 6
+    assert gateway.run(1.4, delay_s=math.inf).is_blocked
+    assert {probe.source for probe in gateway.sent[:4]} == {"r1", "r2", "r3"}
+    assert gateway.run(5, delay_s=math.inf).is_blocked
+    assert len(gateway.sent) <= 3 * 10, "the extra rounds have ended"
+
+
+def test_early_silence_is_withdrawn_when_the_other_gateway_loses_its_replies_too():
+    gateway = HurriedGateway()
+    gateway.run(3)
+    assert gateway.run(1.2, delay_s=math.inf).is_silent
+    assert not gateway.run(0.6, news=IpNews(), delay_s=math.inf).is_silent
+    assert gateway.run(2, news=IpNews(), delay_s=math.inf).is_silent
+
+
+def test_gateway_without_a_comparison_sends_no_extra_rounds():
+    gateway = HurriedGateway()
+    gateway.run(3, news=IpNews())
+    assert not gateway.run(2, news=IpNews(), delay_s=math.inf).is_silent
+    assert len(gateway.sent) <= 3 * 4
+
+
+def test_slow_target_gets_no_extra_rounds():
+    gateway = HurriedGateway()
+    gateway.run(3)
+    assert gateway.run(2, delay_s=0.3).is_working
+    assert gateway.run(3, delay_s=0.3).is_working
+    assert len(gateway.sent) <= 6

@@ -53,7 +53,7 @@ class Agent:
         self.replies = []
         self.ip_prober = ip.IpProber("ext")
         self.ip_replies, self.sources, self.reached_s = set(), (), site.now_s
-        self.ping_s = 0
+        self.ping_s = self.extra_ping_s = 0
         self.heard = {}
         """Gateway -> its last message, and when that arrived."""
         self.grants = defaultdict(returning.Heard)
@@ -84,9 +84,10 @@ class Agent:
         """Whether it counts probes or has a short timer running, so that the clock must not jump."""
         is_probing = self.prober.has_suspect or any(hop.checks for hop in self.prober.hops.values())
         is_waiting = self.state.pair.phase is pair.Phase.SUSPECT or self.decision.has_timers
+        awaits_reply = self.ip_prober.awaits_replies and self.site.faults.affect_ip
         is_dead = {hop: not self.site.reaches(self.name, hop) for hop in self.prober.hops}
         has_noticed = all(is_dead[hop] != (self.checks.get(hop, BAD).state is State.OK) for hop in is_dead)
-        return is_probing or is_waiting or not has_noticed
+        return is_probing or is_waiting or not has_noticed or awaits_reply
 
     def step(self):
         now_s = self.site.now_s
@@ -97,6 +98,11 @@ class Agent:
         if now_s >= self.ping_s:
             self.ping_s = now_s + ip.ROUND_S + self.site.ip_random.uniform(-1, 1) * ip.JITTER_S
             self._probe_ip_paths()
+            self.extra_ping_s = now_s + ip.EXTRA_ROUND_S
+        elif now_s >= self.extra_ping_s and self.ip_prober.awaits_replies:
+            self.extra_ping_s = now_s + ip.EXTRA_ROUND_S
+            if self.ip_prober.needs_extra_round(self.ip_replies, now_s):
+                self._probe_ip_paths(is_extra=True)
         if now_s >= self.probe_s:
             self._probe_next_hops()
             self._tell_peers()
@@ -123,7 +129,7 @@ class Agent:
                 result = replace(result, missed_probes=DOUBT_MISSES)
             self.checks[name] = result
 
-    def _probe_ip_paths(self):
+    def _probe_ip_paths(self, *, is_extra=False):
         site, prober = self.site, self.ip_prober
         served = [router for router, address in site.addresses.items() if address in self.decision.answering]
         self.sources = ip.latest_sources(self.sources, served, has_yielded=self.decision.has_yielded)
@@ -142,7 +148,10 @@ class Agent:
 
         news = [site.agents[peer].ip_prober.news(site.now_s) for peer in self.messages if peer in site.agents]
         prober.judge(self.ip_replies, news, site.now_s)
-        self.ip_replies = {probe.number for probe in prober.due(site.now_s) if site.ping(self.name, probe.source)}
+        probes = prober.due(site.now_s, is_extra=is_extra)
+        self.ip_replies = {probe.number for probe in probes if site.ping(self.name, probe.source)}
+        if len(self.ip_replies) == len(probes):  # the clock may jump before the next step
+            prober.needs_extra_round(self.ip_replies, site.now_s)
 
     def _sample_loss(self):
         site, name, now_s = self.site, self.name, self.site.now_s

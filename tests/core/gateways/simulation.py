@@ -104,6 +104,10 @@ class Faults:
         return bool(self.ip_out or self.ip_in)
 
     @property
+    def affect_ip(self):
+        return bool(self.ip_out or self.ip_in or self.icmp_per_s < math.inf or self.blocked_routers)
+
+    @property
     def are_random(self):
         is_arp_random = self.arp_loss or self.arp_per_s < math.inf
         is_ip_random = any(0 < loss < 1 for loss in (*self.ip_out.values(), *self.ip_in.values()))
@@ -495,7 +499,7 @@ class Site:
             return STEP_S
         if any(agent.is_busy for agent in self.agents.values()):
             return STEP_S
-        if self.faults.ip_out or self.faults.ip_in or self.faults.icmp_per_s < math.inf or self.faults.blocked_routers:
+        if self.faults.affect_ip:
             return min(0.2, quiet_s)
         return min(IDLE_S, quiet_s)
 

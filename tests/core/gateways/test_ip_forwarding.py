@@ -49,6 +49,23 @@ def test_routers_leave_a_gateway_that_passes_no_ip_and_return_after_the_repair(s
     assert impaired_s(samples) == 0
 
 
+@seeded
+def test_routers_leave_sooner_if_another_gateway_gets_replies(seed):
+    site = started(seed, SPREAD)
+    assert 0 < impaired_s(site.run(10, FILTERED)) <= 3.2
+
+
+@seeded
+@pytest.mark.parametrize("has_databases", [True, False])
+@pytest.mark.parametrize("pause_s", [1, 2, 3])
+def test_short_silence_that_all_gateways_share_moves_nothing(seed, pause_s, has_databases):
+    site = started(seed, SPREAD)
+    rest = Faults(is_idle=True, no_centrals=not has_databases)
+    site.run(20, rest)
+    samples = site.run(pause_s, replace(rest, icmp_per_s=0)) + site.run(10, rest)
+    assert (impaired_s(samples), causes(site)) == (0, [])
+
+
 @pytest.mark.long
 @seeded
 def test_one_router_tries_a_gateway_that_is_still_filtered_ever_more_rarely(seed):

@@ -18,7 +18,7 @@ class IpPath:
     is_answered: bool = False
     """Whether the latest probes have been answered."""
     is_silent: bool = False
-    """Whether none has been answered for about three seconds."""
+    """Whether none has been answered for about three seconds, or for one while another gateway gets replies."""
     is_blocked: bool = False
     """Whether it is silent, no other IP packet arrives either, and nothing shows that the target ignores pings."""
     has_answered: bool = False

@@ -23,7 +23,15 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.reports.ip_paths import IpPath
 from ovenbird.plan.chassis.switch import routed_mac
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
-from ovenbird.plan.gateway_host.probes.ip import JITTER_S, ROUND_S, IpProber, Probe, Subject, latest_sources
+from ovenbird.plan.gateway_host.probes.ip import (
+    EXTRA_ROUND_S,
+    JITTER_S,
+    ROUND_S,
+    IpProber,
+    Probe,
+    Subject,
+    latest_sources,
+)
 from ovenbird.plan.gateway_host.probes.ip_targets import IpTargets, sources_of
 from ovenbird.plan.gateway_host.probes.messages import IpNews
 
@@ -70,31 +78,44 @@ class IpProbes:
         await self._chassis.settled.wait()
         try:
             while True:
+                pause_s = ROUND_S + random.uniform(-JITTER_S, JITTER_S)
                 try:
                     await self._round()
+                    pause_s = await self._extra_rounds(pause_s)
                 except (OSError, EOFError, TimeoutError, Unavailable) as error:
                     self._prober.interrupt()
                     await self._close()
                     if str(error) != self._last_error:
                         self._last_error = str(error)
                         _log.info(UNSENT, extra={"physnet": self._physnet, "error": self._last_error})
-                await asyncio.sleep(ROUND_S + random.uniform(-JITTER_S, JITTER_S))
+                await asyncio.sleep(pause_s)
         finally:
             await self._close()
 
-    async def _round(self) -> None:
+    async def _extra_rounds(self, pause_s: float) -> float:
+        """Spend the pause after a round on extra ones while a reply is overdue, and return what is left of it."""
+        until_s = time.monotonic() + pause_s
+        while self._prober.awaits_replies and time.monotonic() + EXTRA_ROUND_S < until_s:
+            await asyncio.sleep(EXTRA_ROUND_S)
+            if self._prober.needs_extra_round(self._replies(), time.monotonic()):
+                await self._round(is_extra=True)
+        return until_s - time.monotonic()
+
+    def _replies(self) -> set[int]:
+        return self._ends[1].numbers(self._health.token) if self._ends else set()
+
+    async def _round(self, *, is_extra: bool = False) -> None:
         news = [message.ip_paths.get(self._physnet, IpNews()) for message in self._health.peers.messages.values()]
-        replies = self._ends[1].numbers(self._health.token) if self._ends else set()
-        before = self._prober.results
+        replies, before = self._replies(), self._prober.results
         self._follow_routers()
         self._prober.set_subjects({name: self._subject(name) for name in self._paths})
         self._prober.judge(replies, news, time.monotonic())
         self._publish(before)
 
         self._watch(self._prober.watched)
-        if probes := self._prober.due(time.monotonic()):
+        if probes := self._prober.due(time.monotonic(), is_extra=is_extra):
             await self._send(probes)
-        elif not self._traffic:
+        elif not (self._traffic or is_extra):
             await self._close()
 
     async def _send(self, probes: Sequence[Probe]) -> None:

@@ -1,7 +1,10 @@
 """Schedules a gateway's IP probes on one physical network, and judges the replies (ADR 0055). Pure.
 
 A gateway probes each path on which it serves a router, once in a round. After a missed round it tries its other
-routers' addresses and the other targets too, and watches whether any other IP packet arrives. Times are monotonic.
+routers' addresses and the other targets too, and watches whether any other IP packet arrives.
+
+While another gateway gets replies on the same path, an overdue reply starts extra rounds. They show a silence sooner,
+but that result stands only as long as the other gateway's replies continue. Times are monotonic.
 """
 
 import math
@@ -17,6 +20,7 @@ from ovenbird.plan.gateways.requirements import BY_IPV6
 ROUND_S, JITTER_S = 0.5, 0.2
 """Without jitter, one gateway could always be just ahead of another at a rate limiter."""
 REPLY_S = 0.6
+EXTRA_ROUND_S = 0.06
 SILENT_ROUNDS, ANSWERED_ROUNDS = 5, 3
 MAX_SOURCES = 4
 """Only the latest arrivals are probed."""
@@ -59,7 +63,10 @@ class _Round:
 
     sent_s: float
     probes: Sequence[Probe]
+    is_extra: bool
     answered: set[int] = field(default_factory=set)
+    is_prompt: bool = False
+    """Whether it was answered before an extra round could follow it."""
 
 
 @dataclass(slots=True, eq=False)
@@ -70,10 +77,18 @@ class _Path:
     source_count: int = 0
     has_answered: bool = False
     is_silent: bool = False
+    is_provisional: bool = False
+    """Whether the silence rests on extra rounds."""
     is_blocked: bool = False
+    works_elsewhere: bool = False
+    is_prompt: bool = False
+    """Whether the last reply came so soon that a missing one can be noticed early."""
+    is_overdue: bool = False
     pending: deque[_Round] = field(default_factory=deque)
     outcomes: deque[bool] = field(default_factory=lambda: deque(maxlen=SILENT_ROUNDS))
-    """Whether each recent round was answered."""
+    """Whether each recent round was answered, without the extra rounds that were not."""
+    misses: int = 0
+    """The rounds since the last reply, including extra ones."""
     rounds: int = 0
     probed_s: float = -math.inf
     has_failed: bool = False
@@ -92,29 +107,50 @@ class _Path:
 
     @property
     def has_missed_a_round(self) -> bool:
-        return self.is_silent or (bool(self.outcomes) and not self.outcomes[-1])
+        return self.is_silent or self.is_overdue or (bool(self.outcomes) and not self.outcomes[-1])
+
+    @property
+    def awaits_reply(self) -> bool:
+        return self.works_elsewhere and not self.is_silent and bool(self.pending) and not self.pending[-1].answered
 
     def interrupt(self) -> None:
         """Discard the probes whose silence would prove nothing."""
         self.pending.clear()
         self.outcomes.clear()
+        self.misses, self.is_overdue = 0, False
 
     def forget(self) -> None:
         """Start a new measurement."""
         self.interrupt()
-        self.is_silent = self.is_blocked = False
+        self.is_silent = self.is_provisional = self.is_blocked = False
+
+    def note_replies(self, numbers: Collection[int]) -> None:
+        for sent in self.pending:
+            sent.answered.update(probe.number for probe in sent.probes if probe.number in numbers)
 
     def count(self, sent: _Round) -> None:
         """Record a round that is over."""
-        self.outcomes.append(bool(sent.answered))
+        if sent.answered or not sent.is_extra:
+            self.outcomes.append(bool(sent.answered))
+        self.misses = 0 if sent.answered else self.misses + 1
         if answered := next((probe for probe in sent.probes if probe.number in sent.answered), None):
             self.source = (
                 answered.source if answered.source in self.subject.sources else self.source
             )  # it may have left
             self.target = answered.target
-            self.has_answered, self.is_silent, self.traffic_s = True, False, -math.inf
-        else:
-            self.is_silent |= len(self.outcomes) == SILENT_ROUNDS and not any(self.outcomes)
+            self.has_answered, self.is_prompt, self.traffic_s = True, sent.is_prompt, -math.inf
+            self.is_silent = self.is_provisional = self.is_overdue = False
+        elif len(self.outcomes) == SILENT_ROUNDS and not any(self.outcomes):
+            self.is_silent, self.is_provisional = True, False
+        elif self.misses >= SILENT_ROUNDS and not self.is_silent:
+            self.is_silent = self.is_provisional = True
+
+    def compare(self, *, works_elsewhere: bool) -> None:
+        """Record whether another gateway gets replies. If not, only the regular rounds count."""
+        self.works_elsewhere = works_elsewhere
+        if self.is_provisional and self.is_active and not works_elsewhere:
+            self.is_silent = self.is_provisional = False
+        self.is_overdue &= self.awaits_reply
 
     def update_times(self, now_s: float) -> None:
         """Record when it last failed, and when other packets last arrived."""
@@ -150,11 +186,13 @@ class _Path:
 
 
 class IpProber:
-    """The paths of one physical network. In each round, call `set_subjects`, `judge` and `due`."""
+    """The paths of one physical network. In each round, call `set_subjects`, `judge` and `due`.
+
+    Between two rounds, call `needs_extra_round` every `EXTRA_ROUND_S` while `awaits_replies` is true.
+    """
 
     def __init__(self, physnet: str) -> None:
         self.results: Mapping[str, IpPath] = {}
-        self._peers: Sequence[IpNews] = ()
         self._physnet = physnet
         self._paths: dict[str, _Path] = {}
         self._number = 0
@@ -189,12 +227,12 @@ class IpProber:
 
     def judge(self, replies: Collection[int], peers: Sequence[IpNews], now_s: float) -> None:
         """Update `results` with the numbers of the replies that have arrived."""
-        self._peers = peers
-        for path in self._paths.values():
-            for sent in path.pending:
-                sent.answered.update(probe.number for probe in sent.probes if probe.number in replies)
+        working_elsewhere = {name for peer in peers for name in peer.working}
+        for name, path in self._paths.items():
+            path.note_replies(replies)
             while path.pending and (path.pending[0].answered or now_s - path.pending[0].sent_s >= REPLY_S):
                 path.count(path.pending.popleft())
+            path.compare(works_elsewhere=name in working_elsewhere)
             path.update_times(now_s)
 
         active = [path for path in self._paths.values() if path.is_active]
@@ -218,6 +256,21 @@ class IpProber:
         }
 
     @property
+    def awaits_replies(self) -> bool:
+        """Whether a missing reply could start an extra round."""
+        return any(path.awaits_reply for path in self._paths.values())
+
+    def needs_extra_round(self, replies: Collection[int], now_s: float) -> bool:
+        """Record the replies that have arrived, and return whether one is overdue."""
+        for path in self._paths.values():
+            path.note_replies(replies)
+            if path.pending and path.pending[-1].answered:
+                path.pending[-1].is_prompt |= now_s - path.pending[-1].sent_s < 2 * EXTRA_ROUND_S
+            # While other packets arrive, the controller waits much longer anyway.
+            path.is_overdue = path.awaits_reply and path.is_prompt and path.traffic_s == -math.inf
+        return any(path.is_overdue for path in self._paths.values())
+
+    @property
     def watched(self) -> frozenset[str]:
         """The paths whose replies have stopped. The caller looks for other evidence about them."""
         return frozenset(name for name, path in self._paths.items() if path.is_active and path.has_missed_a_round)
@@ -226,7 +279,7 @@ class IpProber:
     def is_blocked(self) -> bool:
         """Whether no network with routers here passes IP packets, so that a failover helps or costs nothing."""
         active = {name: result for name, result in self.results.items() if result.is_active}
-        working_elsewhere = {name for peer in self._peers for name in peer.working}
+        working_elsewhere = {name for name, path in self._paths.items() if path.works_elsewhere}
         # This failover copies no connections, so a mere pause in the traffic is not enough for it.
         is_idle = {name: path.traffic_s == -math.inf for name, path in self._paths.items()}
         blocked = [name for name, result in active.items() if result.is_blocked and is_idle.get(name)]
@@ -245,9 +298,10 @@ class IpProber:
             is_blocked=self.is_blocked or was_blocked,
         )
 
-    def due(self, now_s: float) -> list[Probe]:
+    def due(self, now_s: float, *, is_extra: bool = False) -> list[Probe]:
         """Return the probes of this round, and record them as sent."""
-        probed = [name for name, path in self._paths.items() if path.is_active and path.subject.can_probe]
+        wanted = ((name, path) for name, path in self._paths.items() if path.is_overdue or not is_extra)
+        probed = [name for name, path in wanted if path.is_active and path.subject.can_probe]
         probes = []
         for name in sorted(probed, key=lambda name: self._paths[name].probed_s)[:PATHS_PER_ROUND]:
             path = self._paths[name]
@@ -255,7 +309,7 @@ class IpProber:
                 Probe(path=name, source=source, target=target, number=self._next_number())
                 for source, target in path.next_pairs()
             ]
-            path.pending.append(_Round(now_s, sent))
+            path.pending.append(_Round(now_s, sent, is_extra))
             path.probed_s = now_s
             probes += sent
         return probes
