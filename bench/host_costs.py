@@ -29,6 +29,15 @@ def process_counters(pid: int) -> tuple[float, int, int]:
     return cpu_ns / 1e9, written, int((process / "status").read_text().partition("VmRSS:")[2].split()[0])
 
 
+def idle_percents(pids: Sequence[int], runs: int = 5, run_s: float = 12.0) -> list[float]:
+    """Return the share of a core that some processes use together, for each run."""
+    readings = [sum(process_counters(pid)[0] for pid in pids)]
+    for _ in range(runs):
+        time.sleep(run_s)
+        readings.append(sum(process_counters(pid)[0] for pid in pids))
+    return [round(100 * (after_s - before_s) / run_s, 2) for before_s, after_s in itertools.pairwise(readings)]
+
+
 def cpu_meter(lab: Lab, names: Sequence[str]) -> Callable[[], dict[str, int]]:
     """Return a function that returns the CPU milliseconds of each daemon since now, on its busiest host."""
 

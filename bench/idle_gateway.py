@@ -9,11 +9,10 @@ import argparse
 import json
 import os
 import statistics
-import time
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.failover import DEDICATED, READY_S, declare, gather_routers
-from bench.host_costs import process_counters
+from bench.host_costs import idle_percents
 from bench.line import Goal, print_line
 from bench.sites import Site
 from tests.waiting import complete_lines, eventually_sync
@@ -24,8 +23,6 @@ from ovenbird.plan.gateway_host.announcing.confirmation import MAX_TIMED
 from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.spec import from_yaml
-
-RUNS, IDLE_S = 5, 12.0
 
 
 def is_idle(lab: Lab, gateway: str, routers: int) -> bool:
@@ -50,13 +47,7 @@ def idle_cpu_percent(lab: Lab, routers: int) -> list[float]:
     declare(lab, Site(routers=routers, is_bare=True))
     gateway = gather_routers(lab)
     eventually_sync(lambda: is_idle(lab, gateway, routers), within_s=2 * READY_S, every_s=5)
-    pid, shares = lab.node(gateway).daemon("agent").pid, []
-    for _ in range(RUNS):
-        before_s, _, _ = process_counters(pid)
-        time.sleep(IDLE_S)
-        after_s, _, _ = process_counters(pid)
-        shares.append(round(100 * (after_s - before_s) / IDLE_S, 2))
-    return shares
+    return idle_percents([lab.node(gateway).daemon("agent").pid])
 
 
 def main() -> None:

@@ -13,7 +13,7 @@ import time
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.failover import DEDICATED, await_prepared, await_rest, carried, declare, gather_routers
-from bench.host_costs import process_counters
+from bench.host_costs import idle_percents, process_counters
 from bench.line import Goal, print_line
 from bench.sites import SITES, Site
 
@@ -21,12 +21,10 @@ from ovenbird.host.gateways.takeover.standby import SECOND_COPY_S
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.spec import from_yaml
 
-RUNS, IDLE_S = 5, 12.0
-
 
 def idle_costs(site: Site, *, prepares: bool) -> tuple[float, int]:
     """Return the standby's median share of a core in percent, and its resident megabytes."""
-    name, shares = f"standby{os.getpid()}", []
+    name = f"standby{os.getpid()}"
     try:
         lab = Lab.create(from_yaml(DEDICATED.lab_file(site, prepares=prepares), name=name))
         declare(lab, site)
@@ -37,11 +35,7 @@ def idle_costs(site: Site, *, prepares: bool) -> tuple[float, int]:
         await_rest(lab)
         (standby,) = map(lab.node, carried(lab).keys() - {active})
         pids = [standby.daemon(daemon).pid for daemon in ("agent", "ovs-vswitchd")]
-        for _ in range(RUNS):
-            before_s = sum(process_counters(pid)[0] for pid in pids)
-            time.sleep(IDLE_S)
-            shares.append(100 * (sum(process_counters(pid)[0] for pid in pids) - before_s) / IDLE_S)
-        return round(statistics.median(shares), 2), sum(process_counters(pid)[2] for pid in pids) // 1024
+        return statistics.median(idle_percents(pids)), sum(process_counters(pid)[2] for pid in pids) // 1024
     finally:
         remove(name)
 

@@ -1,27 +1,38 @@
 """Lets callers that arrive at about the same time share one run of a costly function."""
 
 import asyncio
+import math
+import time
 from collections.abc import Callable, Coroutine
 
 
 class SharedRuns[T]:
-    """A caller gets the result of a run that began after its call, so it sees everything that has happened before.
+    """A run begins when the previous one has ended, or after `max_delay_s` if that one is slow."""
 
-    A run begins when the previous one has ended, or after `max_delay_s` if that one is slow.
-    """
-
-    def __init__(self, compute: Callable[[], Coroutine[None, None, T]], *, max_delay_s: float) -> None:
+    def __init__(self, compute: Callable[[], Coroutine[None, None, T]], *, max_delay_s: float | None = None) -> None:
         self._compute = compute
         self._max_delay_s = max_delay_s
         self._latest: asyncio.Task[T] | None = None
         self._has_begun = True
+        self._ended_s = -math.inf
+        """When the latest run succeeded. It is infinite while that one runs."""
 
     async def result(self) -> T:
-        """Return the result of the next run, or raise its exception."""
+        """Return the result of a run that begins after this call, and so sees everything that has happened before."""
+        return await asyncio.shield(self.request())
+
+    async def recent_result(self, max_age_s: float) -> T:
+        """Return the result of the latest run, unless that one has failed or ended more than `max_age_s` ago."""
+        is_recent = time.monotonic() - self._ended_s <= max_age_s
+        return await asyncio.shield(self._latest if self._latest and is_recent else self.request())
+
+    def request(self) -> asyncio.Task[T]:
+        """Return the next run, without waiting for it."""
         if self._latest is None or self._has_begun:
-            self._has_begun = False
+            self._has_begun, self._ended_s = False, math.inf
             self._latest = asyncio.create_task(self._run(self._latest))
-        return await asyncio.shield(self._latest)
+            self._latest.add_done_callback(self._note_end)
+        return self._latest
 
     async def _run(self, previous: asyncio.Task[T] | None) -> T:
         try:
@@ -30,3 +41,8 @@ class SharedRuns[T]:
         finally:
             self._has_begun = True
         return await self._compute()
+
+    def _note_end(self, run: asyncio.Task[T]) -> None:
+        has_failed = run.cancelled() or run.exception() is not None  # it may fail after all its callers have given up
+        if run is self._latest:
+            self._ended_s = -math.inf if has_failed else time.monotonic()

@@ -49,3 +49,26 @@ async def test_caller_that_is_cancelled_takes_nothing_from_the_others():
     assert await waiting == 1
     with pytest.raises(asyncio.CancelledError):
         await gone
+
+
+async def test_recent_result_joins_a_run_and_is_kept_for_its_time():
+    work = Work()
+    shared = SharedRuns(work)
+    first = asyncio.create_task(shared.result())
+    await work.begun.wait()
+    joined = asyncio.create_task(shared.recent_result(0))
+    work.may_end.set()
+    assert (await first, await joined) == (1, 1)
+    assert (await shared.recent_result(600), await shared.recent_result(0)) == (1, 2)
+
+
+async def test_failure_is_not_kept():
+    results = iter((0, 1))
+
+    async def divide():
+        return 1 // next(results)
+
+    shared = SharedRuns(divide)
+    with pytest.raises(ZeroDivisionError):
+        await shared.recent_result(600)
+    assert await shared.recent_result(600) == 1

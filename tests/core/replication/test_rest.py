@@ -1,25 +1,10 @@
 """A dump of the userspace datapath that was slow delays the next one only if the table is large."""
 
-from types import SimpleNamespace
-
 import pytest
 
-from ovenbird.host.conntrack.userspace import SMALL_TABLE
-from ovenbird.host.replication import sender
-from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.plan.replication.pacing import STEADY
 
 
-@pytest.mark.parametrize(("entries", "rest_s"), [(SMALL_TABLE, sender.INTERVAL_S), (SMALL_TABLE + 1, 20)])
-async def test_rest_after_a_dump_of_two_seconds(monkeypatch, entries, rest_s):
-    async def count():
-        return entries
-
-    async def wait(_event, timeout_s):
-        waits_s.append(timeout_s)
-
-    waits_s, host = [], Host(name="g1", address="192.0.2.1", roles=frozenset({Role.GATEWAY}))
-    monkeypatch.setattr(sender, "wait_event", wait)
-    table = SimpleNamespace(conntrack=SimpleNamespace(table=SimpleNamespace(count=count)), is_active=None)
-    cluster = Cluster(name="c", hosts=(host,), connection_replication="continuous")
-    await sender.Sender(cluster, host, None, None, table, None)._rest(2)
-    assert waits_s == [rest_s]
+@pytest.mark.parametrize(("took_s", "is_small", "rest_s"), [(2, True, 3), (2, False, 20), (0.1, False, 3)])
+def test_rest_after_a_dump(took_s, is_small, rest_s):
+    assert STEADY.rest_s(took_s, is_small_table=is_small) == rest_s

@@ -13,7 +13,7 @@ from tests.daemons.hosts.upgrade_ovn_support import ADDED, older
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import complete_lines, eventually
 
-from ovenbird.api.status.status import StatusReporter
+from ovenbird.api.status.snapshot import Observer
 from ovenbird.controller.events import DATABASE_CONVERTED
 from ovenbird.controller.reconcile import upgrade
 from ovenbird.model.cluster import Database
@@ -56,7 +56,7 @@ async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_pa
             await eventually(lambda: len(service.store.state.nodes) == 5, within_s=10)
             assert list(service.upgrade.blockers()) == ["h1 runs OVN 23.03.1"]
             assert forms() == {"5.0.0"}
-            northd = await StatusReporter(service, Layout(tmp_path)).local_northd()
+            northd = await Observer(service, Layout(tmp_path)).local_northd()
             assert northd.state is NorthdState.STANDBY, "waiting for the schema is not a failure"
             began_s = time.monotonic()
             await report("h1", **NEW)

@@ -66,11 +66,16 @@ def computing(node: Node) -> Iterator[None]:
         shell(node, "for step in debug/resume inc-engine/recompute; do ovn-appctl -t ovn-controller $step; done")
 
 
+def tell_northd(central: Node, command: str) -> None:
+    if central.is_up:
+        control = control_socket("northd", central.daemon("northd"))
+        central.run(["ovs-appctl", "-T", "5", "-t", control, command]).checked()
+
+
 @contextlib.contextmanager
 def northd_paused(central: Node) -> Iterator[None]:
-    appctl = f"ovs-appctl -T 5 -t {control_socket('northd', central.daemon('northd'))}"
-    shell(central, f"{appctl} pause")
+    tell_northd(central, "pause")
     try:
         yield
     finally:
-        shell(central, f"{appctl} resume")
+        tell_northd(central, "resume")

@@ -76,7 +76,7 @@ class HealthChecks:
 
     async def northd(self, _request: Request) -> JsonResponse[HealthCheck]:
         """Report whether this host's ovn-northd is active."""
-        seen = await self._reporter.local_northd()
+        seen = await self._reporter.observer.local_northd()
         return health_response(
             seen.state is NorthdState.ACTIVE, f"ovn-northd on {seen.host} is {seen.state.value}{because(seen.why)}"
         )

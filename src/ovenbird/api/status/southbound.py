@@ -8,12 +8,10 @@ from typing import Any
 from ovenbird.controller.ovn.sb_watch import GATEWAY_BINDING_TYPES
 from ovenbird.model.cluster import ChassisNames, Database
 from ovenbird.ovsdb import Client, NotConnected, Row, Transaction
-from ovenbird.plan.objects.rows import VACANT
+from ovenbird.plan.objects.rows import CHASSIS_NAME_KEY, VACANT
 
 READ_TIMEOUT_S = 2.0
 CONNECT_TIMEOUT_S = 1.0
-NAME_HINT = "chassis-name"
-"""The external_ids key that northd sets on an HA_Chassis whose chassis has not registered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,7 +108,7 @@ def southbound(
 
 
 def _gateway(row: Row, names: Mapping[str, str], hosts: ChassisNames) -> tuple[str, int]:
-    name = names.get(row["chassis"] or "") or hosts.host(row["external_ids"].get(NAME_HINT, ""))
+    name = names.get(row["chassis"] or "") or hosts.host(row["external_ids"].get(CHASSIS_NAME_KEY, ""))
     return name, row["priority"]
 
 

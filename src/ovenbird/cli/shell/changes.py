@@ -48,7 +48,7 @@ def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
             asked = fields.get(name) or fields.get(f"external.{name}") or ()
             if new not in asked:
                 yield f"{name}: {_transition(action, old, new)} (assigned)"
-        elif action == "update" and None not in (old, new) and len(_transition(action, old, new)) > _MAX_WHOLE:
+        elif action == "update" and None not in (old, new) and len(repr(old)) + len(repr(new)) > _MAX_WHOLE:
             yield from _differences(field, old, new)
         elif action != "update" or name not in _CHOSEN or None not in (old, new):
             yield f"{field}: {_transition(action, old, new)}"

@@ -7,6 +7,7 @@ preferred gateway is stored with it (docs/adr/0004-gateway-intent.md).
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from ovenbird.controller import events as names
 from ovenbird.controller.events import Events
@@ -45,6 +46,15 @@ from ovenbird.plan.objects.rows import (
 )
 
 
+class Decided(NamedTuple):
+    """The result of a decision."""
+
+    changed: frozenset[Key]
+    """The objects whose rows or problems have changed."""
+    is_urgent: bool
+    """Whether a router is down until the decision has reached the chassis."""
+
+
 class GatewayPlacement:
     """Feeds the decision with snapshots, and tells the reconciler what to write."""
 
@@ -64,8 +74,6 @@ class GatewayPlacement:
         self._request_confirmation = request_confirmation
         self._promotions: dict[str, tuple[Promotion, float]] = {}
         """Gateway port -> its last change of the first gateway, and when that was due to be written."""
-        self.is_urgent = False
-        """Whether a router is down until a decision has reached the chassis. The reconciler resets it."""
         self.troubles: dict[Key, tuple[ObjectProblem, ...]] = {}
         """Routers that have no eligible gateway, a withdrawn route, or a list that their owner keeps overwriting."""
 
@@ -93,8 +101,8 @@ class GatewayPlacement:
         """Forget the gateways' health, which nothing keeps up to date any longer."""
         self._view.state = replace(self._view.state, assessment=Assessment())
 
-    def decide(self) -> frozenset[Key]:
-        """Decide again, and return the objects whose rows or problems have changed."""
+    def decide(self) -> Decided:
+        """Decide again."""
         now_s = time.monotonic()
         before, were_dead = self.orders.placement, self.orders.dead
         self._view.state, decided = decision.decide(self._with_latest_readiness(), self._view.snapshot(), now_s)
@@ -102,7 +110,6 @@ class GatewayPlacement:
             self._request_confirmation()
         is_emergency = waiting_moves.has_emergency(self.orders, decided.promotions)
         if is_emergency:
-            self.is_urgent = True
             self._planned_move.cut_short()
         if is_emergency or self.orders.dead - were_dead:
             self._planned_move.note_computing(self._view.names)
@@ -118,7 +125,7 @@ class GatewayPlacement:
             self._events.emit(names.PLACEMENT_CHANGED, routers=len(changed), first=str(min(changed)))
         rerouted = {Key("Router", router_of(event.port)) for event in decided.events if isinstance(event, RouteChanged)}
         recorded = {EARLIER_ORDERS} if before.earlier != after.earlier else set()
-        return changed | rerouted | recorded | self._update_troubles()
+        return Decided(changed | rerouted | recorded | self._update_troubles(), is_urgent=is_emergency)
 
     def cause(self, port: str, gateway: str) -> Cause | None:
         """Return why a port was recently moved to a gateway, or None. Each cause is returned only once."""

@@ -9,13 +9,11 @@ from collections.abc import Iterable, Iterator
 
 from ovenbird.model.cluster import ChassisNames
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
-from ovenbird.plan.objects.rows import Placement
+from ovenbird.plan.objects.rows import CHASSIS_NAME_KEY, Placement
 
 NOT_COPIED = "gateway.priorities_not_copied"
 TIMEOUT_S = 0.5
 """The controller decides nothing meanwhile."""
-CHASSIS_KEY = "chassis-name"
-"""The key with which ovn-northd names the chassis in the `external_ids` of an HA_Chassis row."""
 
 _log = logging.getLogger(__name__)
 
@@ -43,6 +41,6 @@ def _changes(
     by_uuid = {row.uuid: row for row in members}
     for group in groups:
         wanted = {names.chassis(host): priority for host, priority in in_nb.routers.get(group["name"], ())}
-        rows = {by_uuid[uuid]["external_ids"].get(CHASSIS_KEY): by_uuid[uuid] for uuid in group["ha_chassis"]}
+        rows = {by_uuid[uuid]["external_ids"].get(CHASSIS_NAME_KEY): by_uuid[uuid] for uuid in group["ha_chassis"]}
         if rows.keys() == wanted.keys():
             yield from ((row, wanted[name]) for name, row in rows.items() if row["priority"] != wanted[name])

@@ -26,6 +26,7 @@ from ovenbird.plan.status.realised import (
     SouthboundFacts,
     evaluate_realised,
 )
+from ovenbird.process.shared_runs import SharedRuns
 
 RECHECK_S = 0.5
 """Maximum time between evaluations, because heartbeats age without any notification."""
@@ -65,8 +66,7 @@ class Realisation:
         self._sb = sb
         self._clock = clock
         self._wall_clock = wall_clock
-        self._pending: asyncio.Task[int] | None = None
-        self._sending = asyncio.Lock()
+        self._increments = SharedRuns(self._raise_once)
 
     async def wait(self, revision: int | None, timeout_s: float) -> WaitReport:
         """Wait until a revision (None for the current one) is realised on every live chassis.
@@ -127,10 +127,9 @@ class Realisation:
         """Return an nb_cfg value that was set after this call began, or the reason for the failure."""
         problem = "the timeout had already expired"
         while (left_s := deadline_s - self._clock()) > 0:
-            pending = self._next_increment()
             try:
                 async with asyncio.timeout(left_s):
-                    return await asyncio.shield(pending), ""
+                    return await self._increments.result(), ""
             except TimeoutError:
                 problem = "NB did not respond in time"
             except (OvsdbError, Unavailable) as error:
@@ -140,27 +139,17 @@ class Realisation:
 
     def prompt(self) -> None:
         """Increment nb_cfg without waiting, so that every chassis confirms it. Failures are left to the next call."""
-        self._next_increment()
-
-    def _next_increment(self) -> asyncio.Task[int]:
-        if self._pending is None:
-            self._pending = asyncio.create_task(self._raise_once(), name="raise nb_cfg")
-            # It may fail after all its waiters have given up.
-            self._pending.add_done_callback(lambda task: task.cancelled() or task.exception())
-        return self._pending
+        self._increments.request()
 
     async def _raise_once(self) -> int:
-        async with self._sending:
-            # Later callers may be waiting for a later NB change, so they need the next increment.
-            self._pending = None
-            txn = Transaction("wait for chassis")
-            txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=())
-            txn.select("NB_Global", columns=("nb_cfg",))
-            result = await self._nb.client.transact(txn, timeout_s=RAISE_TIMEOUT_S)
-            rows = result.rows(1)
-            if not rows:
-                raise Unavailable("NB has no NB_Global row: ovn-northd has not started yet", subject=Database.NB.value)
-            return int(rows[0]["nb_cfg"])
+        txn = Transaction("wait for chassis")
+        txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=())
+        txn.select("NB_Global", columns=("nb_cfg",))
+        result = await self._nb.client.transact(txn, timeout_s=RAISE_TIMEOUT_S)
+        rows = result.rows(1)
+        if not rows:
+            raise Unavailable("NB has no NB_Global row: ovn-northd has not started yet", subject=Database.NB.value)
+        return int(rows[0]["nb_cfg"])
 
     # Waiting for the chassis.
 

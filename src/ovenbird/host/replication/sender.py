@@ -22,11 +22,9 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.records.marks import CONNECTION_COPY_MARK
 from ovenbird.model.reports.replication import CopyRequest, PortReplication, ReplicationReport, read_requests
 from ovenbird.ovsdb import Tls
+from ovenbird.plan.replication.pacing import MOVING, STEADY
 from ovenbird.process.waiting import wait_event
 
-INTERVAL_S, MOVING_INTERVAL_S = 3.0, 0.4
-REST_FACTOR, MOVING_REST_FACTOR = 10, 4
-"""After dumping a large table of the userspace datapath, rest at least this many times as long."""
 REQUEST_S = 120.0
 """A request ends after this time even if its controller has failed."""
 LINGER_S = 8.0
@@ -107,14 +105,13 @@ class Sender:
 
     async def _rest(self, took_s: float) -> None:
         """Wait until the ports are due to be selected again. Meanwhile, pass on what the events show."""
-        interval_s, factor = (MOVING_INTERVAL_S, MOVING_REST_FACTOR) if self._requests else (INTERVAL_S, REST_FACTOR)
+        pace = MOVING if self._requests else STEADY
         if not self._follower.has_events or self._problem:
             is_idle = not (self._is_continuous or self._requests or self._routes)
-            if factor * took_s > interval_s and await self._has_small_table():
-                took_s = 0.0  # it has waited for a CPU, and a long rest would leave new connections without a replica
-            await self._is_woken(None if is_idle else max(interval_s, factor * took_s))
+            is_small = pace.is_slow(took_s) and await self._has_small_table()
+            await self._is_woken(None if is_idle else pace.rest_s(took_s, is_small_table=is_small))
             return
-        until_s = time.monotonic() + interval_s
+        until_s = time.monotonic() + pace.interval_s
         with suppress(*UNAVAILABLE):  # the next refresh reports it
             while time.monotonic() < until_s and not await self._is_woken(TICK_S):
                 taken_s = min(time.monotonic(), self._follower.lost_s)
@@ -174,7 +171,7 @@ class Sender:
         routes = dict.fromkeys((route for route in moving | self._standbys() if self._table.is_active(route[0])), now_s)
         for route, active_s in self._routes.items():
             if not self._table.is_active(route[0]):
-                if now_s - active_s < AFTER_LEAVING_S + (0 if route in moving else INTERVAL_S):
+                if now_s - active_s < AFTER_LEAVING_S + (0 if route in moving else STEADY.interval_s):
                     routes[route] = active_s
                 elif route in moving:
                     self._note_move(*route)

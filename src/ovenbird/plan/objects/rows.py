@@ -38,6 +38,8 @@ PARTITIONED_KEY = "ovenbird-apart"
 """external_ids key of a watch port's group: the partitioned gateway pairs with their reasons, separated by "; "."""
 UNREACHABLE_HOPS_KEY = "ovenbird-silent"
 """external_ids key of a router's HA_Chassis_Group: the withdrawn next hops of static routes, separated by spaces."""
+CHASSIS_NAME_KEY = "chassis-name"
+"""The key with which ovn-northd names the chassis in the `external_ids` of an HA_Chassis row of SB."""
 VACANT = "ovenbird-vacant"
 """Chassis name of a placeholder for a gateway that was removed from a group.
 

@@ -28,6 +28,7 @@ from tests.lab.cluster.site import (
     ping,
 )
 from tests.lab.cluster.workloads.load_balancer_targets_support import holding
+from tests.lab.gateways.takeover_support import tell_northd
 from tests.lab.labs import Topology, or_skip
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
@@ -38,7 +39,6 @@ from ovenbird.plan.chassis.neighbors import LIFETIME_S, REPEAT_S
 from ovenbird.process.daemons.supervisor import DAEMON_START_FAILED
 from ovenbird.process.system.reserve import BLOCK_BYTES, MIN_BYTES
 from ovenbird_lab.lab.faults import DiskFull, Kill, Partition, PowerOff, heal
-from ovenbird_lab.lab.faults.daemons import control_socket
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 
@@ -314,13 +314,7 @@ def test_changed_neighbors_are_learned_unless_they_stay_silent(
 
 def lose_northd(site: Site) -> None:
     """Pause it, because the agent would replace one that is stopped or dead."""
-    _northd(site, "pause")
-
-
-def _northd(site: Site, command: str) -> None:
-    node = site.lab.node("c1")
-    if node.is_up:
-        node.run(["ovs-appctl", "-T", "5", "-t", control_socket("northd", node.daemon("northd")), command]).checked()
+    tell_northd(site.lab.node("c1"), "pause")
 
 
 @pytest.mark.parametrize("lose", [lose_databases, lose_northd])
@@ -343,7 +337,7 @@ def test_services_continue_but_do_not_follow_moves_and_failures(breakable: Site,
         "load balancer": always_served,
     }
     with serving(vm1, "::", 8080), ExitStack() as stack:
-        stack.callback(_northd, site, "resume")
+        stack.callback(tell_northd, site.lab.node("c1"), "resume")
         with serving(vm2, "::", 8080), holding(vm1, VIP):
             eventually_sync(lambda: online() == 2, within_s=20)
             assert not stopped(cases)

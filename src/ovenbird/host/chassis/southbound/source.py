@@ -29,6 +29,7 @@ from ovenbird.model.reports.facts import SouthboundReport
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.ovsdb.transaction import Condition
 from ovenbird.plan.chassis.southbound_path import LOST_S, Path, SouthboundState, Step, is_retired, works_alone
+from ovenbird.plan.objects.rows import CHASSIS_NAME_KEY
 from ovenbird.plan.repairs import policy
 from ovenbird.process.atomic_file import copy_atomically, read_or_empty, rename, write_atomically
 from ovenbird.process.command import run
@@ -114,7 +115,7 @@ async def omit_gateway(remote: str, name: str) -> bool:
         found = await client.transact(query)
         chassis = {row["name"]: row.uuid for row in found.rows(0)}
         omitted = chassis.pop(name, None)
-        wanted = {row.uuid: chassis.get(row["external_ids"].get("chassis-name")) for row in found.rows(1)}
+        wanted = {row.uuid: chassis.get(row["external_ids"].get(CHASSIS_NAME_KEY)) for row in found.rows(1)}
         changed = [row.uuid for row in found.rows(1) if row["chassis"] != wanted[row.uuid]]
         if not changed:
             return False

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache
 from hashlib import blake2b
 from typing import NamedTuple
@@ -92,18 +92,25 @@ class Catalog:
                 self._is_reading, is_relevant = True, changes.initial
                 async for batch in batches(changes.rows, BATCH):
                     for change in batch:
-                        if change.table not in ("Logical_Flow", "Address_Set"):
-                            is_relevant = True
-                            continue
-                        outdated = self._note_flow(change) if change.table == "Logical_Flow" else self._note_set(change)
-                        for port in outdated:
-                            is_relevant = True
-                            self._known.pop(port, None)
+                        is_relevant |= self._note(change)
                 self._is_reading = False
                 if is_relevant:
                     self._update()
 
-    def _note_flow(self, change: Change) -> Iterable[str]:
+    def _note(self, change: Change) -> bool:
+        """Record a change, and return whether it may concern a port."""
+        match change.table:
+            case "Logical_Flow":
+                outdated = self._note_flow(change)
+            case "Address_Set":
+                outdated = self._note_set(change)
+            case _:
+                return True
+        for port in outdated:
+            self._known.pop(port, None)
+        return bool(outdated)
+
+    def _note_flow(self, change: Change) -> list[str]:
         """Return the redirect ports that the change concerns."""
         before = redirect_ports(change.old["match"]) if change.old else []
         for port in before:
@@ -116,7 +123,7 @@ class Catalog:
             self._resident[port][change.uuid] = change.new
         return before + ports
 
-    def _note_set(self, change: Change) -> Iterable[str]:
+    def _note_set(self, change: Change) -> list[str]:
         if change.old and self._address_sets[change.old["name"]].uuid == change.uuid:
             del self._address_sets[change.old["name"]]
         if change.new:
