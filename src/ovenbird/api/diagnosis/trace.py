@@ -1,25 +1,19 @@
-"""The server side of `ovenbird trace`: runs ovn-trace and summarizes its output.
+"""The server side of `ovenbird trace`: runs ovn-trace and summarizes its output."""
 
-ovn-trace reads all of SB, which takes much memory and time in a large network. Each central host runs one trace at a
-time in a subprocess, and kills it if it takes too long or writes too much, so a client cannot block the agent.
-"""
-
-import asyncio
-from collections.abc import Iterable, Iterator
-from contextlib import nullcontext
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from starlette.requests import Request
 
 from ovenbird.api.diagnosis import schemas
 from ovenbird.api.diagnosis.schemas import Packet, Trace
-from ovenbird.api.diagnosis.trace_proxy import without_solicitations
+from ovenbird.api.diagnosis.trace_daemon import OvnTrace
 from ovenbird.api.objects.foreign import foreign_networks
 from ovenbird.api.objects.load_balancers import usable_targets
 from ovenbird.api.objects.workloads import attachment_json, where_bound
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import bracketed
-from ovenbird.model.errors import Timeout, Unavailable, UserError
+from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects.kinds import Port
 from ovenbird.ovsdb import OvsdbError, Transaction
@@ -33,21 +27,11 @@ from ovenbird.plan.trace.gaps import Continuation, Gaps
 from ovenbird.plan.trace.output import Step, parse_trace
 from ovenbird.plan.trace.path import HOST_DEAD, Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.plan.workloads.inventory import State
-from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.system.keys import tls_of, tls_options
 
-TOOL_S = 20.0
-QUEUE_TIMEOUT_S = 10.0
-"""How long a request waits for earlier ones to finish."""
-PATH_S = 2 * TOOL_S + QUEUE_TIMEOUT_S
-"""Limit for all runs of ovn-trace for one packet."""
-CALL_S = PATH_S + 5
+CALL_S = 600.0
+"""Reading SB can take minutes at a very large site. Much shorter limits apply while ovn-trace does no work."""
 READY_S = 4.0
 READ_S = 3.0
-MAX_OUTPUT_BYTES = 256 * 1024
-"""Limit on the output of ovn-trace. A unicast path is much shorter, but a flooded packet's can be endless."""
-NEW = ("--ct=new",) * 12
-"""Makes every connection tracking lookup on the path return a new connection."""
 NOT_DECLARED = ("not_found", "both_outside")
 """The errors after which an endpoint may still belong to another system."""
 OUTSIDE = "192.0.2.1"
@@ -59,8 +43,7 @@ class Tracer:
 
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
-        self._layout = layout
-        self._lock = asyncio.Lock()
+        self._ovn_trace = OvnTrace(service.node, layout.ovn_run)
 
     async def trace(self, request: Request, query: Packet) -> Trace:
         """Trace the path of a packet, and report where and why it is dropped.
@@ -114,11 +97,7 @@ class Tracer:
             )
             backends = usable_targets(self._service, balancer, socket) if balancer else ()
             gaps = Gaps(source=source, target=target, flow=flow, view=view, backends=backends)
-            try:
-                async with asyncio.timeout(PATH_S):
-                    path, raw = await self._path(gaps, Continuation((), flow))
-            except TimeoutError:
-                raise _too_slow(PATH_S) from None
+            path, raw = await self._path(gaps, Continuation((), flow))
         else:
             path, raw = PacketPath((Hop(name=str(source.key)),) if source.key else (), TraceResult.DROPPED, flow), ""
         if path.verdict is TraceResult.LEAVES and target.key:
@@ -214,29 +193,12 @@ class Tracer:
         raw = await self._run_ovn_trace(flow, options)
         return raw, (*earlier, *parse_trace(raw))
 
-    async def _run_ovn_trace(self, flow: Flow, options: Iterable[str]) -> str:
+    async def _run_ovn_trace(self, flow: Flow, options: Sequence[str]) -> str:
         """Return the output of ovn-trace."""
         remote = self._service.sb.client.remote
         if not remote:
             raise Unavailable("no SB member is reachable", code="no_southbound", hint="see `ovenbird status`")
-        cluster = self._service.cluster
-        arguments = ("--no-leader-only", *tls_options(cluster), *NEW, *options, flow.microflow(MAX_ROUTERS + 1))
-        proxy = without_solicitations(remote, tls_of(cluster), self._layout.ovn_run)
-        try:
-            async with asyncio.timeout(QUEUE_TIMEOUT_S):
-                await self._lock.acquire()
-        except TimeoutError:
-            message = f"{self._service.node} is busy with other traces"
-            raise Unavailable(message, code="too_many_requests", hint="try again") from None
-        try:
-            async with proxy if ":" in flow.target else nullcontext(remote) as db:
-                found = await run("ovn-trace", f"--db={db}", *arguments, timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
-        except Timeout:
-            raise _too_slow(TOOL_S) from None
-        except CommandFailed as error:
-            raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=error.evidence) from None
-        finally:
-            self._lock.release()
+        found = await self._ovn_trace.run(self._service.cluster, remote, options, flow.microflow(MAX_ROUTERS + 1))
         if found.startswith("unknown port"):
             hint = "run `ovenbird wait` to wait until the change has reached every host"
             raise Unavailable(f"SB does not have port {flow.inport} yet", code="not_realised", hint=hint)
@@ -289,8 +251,3 @@ def _declared_source(text: str, view: InventoryView) -> Endpoint | None:
         if error.code not in NOT_DECLARED:
             raise
         return None
-
-
-def _too_slow(limit_s: float) -> Timeout:
-    hint = "SB is very large or busy; see `ovenbird status`"
-    return Timeout(f"ovn-trace did not finish within {limit_s:g} s", code="tracer_slow", hint=hint)

@@ -14,7 +14,8 @@ from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Down, UserError
 
-REQUEST_TIMEOUT_S = 60.0
+REQUEST_TIMEOUT_S = 610.0
+"""The server ends a trace much sooner unless ovn-trace is working."""
 EXIT = {"arrives": 0, "leaves": 0, "unknown": Degraded.exit_status, "dropped": Down.exit_status}
 COLOURS = {"arrives": "green", "leaves": "green", "unknown": "yellow", "dropped": "red"}
 L4_PORT = click.IntRange(1, 65535)
