@@ -44,11 +44,10 @@ from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
 from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
 from ovenbird.api.objects.address_conflicts import FreeAddresses
 from ovenbird.api.objects.foreign import describe_foreign
+from ovenbird.api.objects.lists import ObjectLists
 from ovenbird.api.objects.objects import (
     describe_object,
-    list_response,
-    of_kind,
-    outcome_json,
+    outcome_response,
     parse_files,
     progress_json,
 )
@@ -80,6 +79,7 @@ from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import Requester, current_requester
 from ovenbird.controller.store.proposals import Guard
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.errors import UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.schema import json_schema
@@ -90,6 +90,7 @@ from ovenbird.operations.workload_guards import WorkloadWarnings, guarded, repor
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.objects.gateway_ports import router_of
+from ovenbird.process.background import in_background
 
 READ_S = 10.0
 DIAGNOSIS_S = 40.0
@@ -106,15 +107,16 @@ class Api:
     def __init__(self, service: ControllerService, monitors: Monitors) -> None:
         self._service = service
         self._store = service.store
+        self._lists = ObjectLists(service)
         self._addresses = FreeAddresses(service.store)
         self._reporter = monitors.reporter
         self._gateways = GatewayOperations(service)
         self._members = RaftMembers(service, monitors.reporter.layout)
 
-    async def apply(self, request: Request, body: Apply) -> Outcome:
+    async def apply(self, request: Request, body: Apply) -> JsonResponse[Outcome]:
         """Create or update the objects in manifests, all in one transaction."""
         dry_run, force = body.dry_run, body.force
-        documents = await asyncio.to_thread(parse_files, body.documents)
+        documents = await in_background(parse_files, body.documents)
         quorum_warnings = await self._members.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
@@ -132,39 +134,37 @@ class Api:
             lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
         )
         warnings = (*outcome.warnings, *quorum_warnings, *workloads.found())
-        return await asyncio.to_thread(outcome_json, replace(outcome, warnings=warnings))
+        return await in_background(outcome_response, replace(outcome, warnings=warnings))
 
-    async def restore(self, request: Request, body: Restore) -> Outcome:
+    async def restore(self, request: Request, body: Restore) -> JsonResponse[Outcome]:
         """Restore objects and attachments from the rows of the Ovenbird database in a backup.
 
         If `cluster` or `cluster_uuid` is given, a different cluster refuses the request with the code `other_cluster`,
         in a dry run too: see `ovenbird docs backup#backups-of-another-cluster`. It never writes the rows of other
         systems: see `ovenbird docs backup#rows-of-other-systems`.
         """
-        backup_state = await asyncio.to_thread(state_from_rows, dict(body.rows))
+        backup_state = await in_background(state_from_rows, dict(body.rows))
         await self._store.ready(READ_S)
         origin = {"cluster": body.cluster, "cluster_uuid": body.cluster_uuid}
         outcome = await restore(
             self._service, backup_state, dict(body.southbound), **origin, dry_run=body.dry_run, force=body.force
         )
-        return await asyncio.to_thread(outcome_json, outcome)
+        return await in_background(outcome_response, outcome)
 
-    async def delete(self, request: Request, body: Delete) -> Outcome:
+    async def delete(self, request: Request, body: Delete) -> JsonResponse[Outcome]:
         """Delete objects. The request has either `objects` or `documents`."""
-        documents = await asyncio.to_thread(parse_files, body.documents)
+        documents = await in_background(parse_files, body.documents)
         keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
         delete = partial(self._store.delete, keys, dry_run=body.dry_run, detach=body.detach)
         outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
-        return await asyncio.to_thread(outcome_json, outcome)
+        return await in_background(outcome_response, outcome)
 
     async def objects(self, request: Request, query: ObjectFilter) -> JsonResponse[Objects]:
         """List the declared objects."""
         # Omit hosts unless they are requested, so that the listing can be applied to any cluster.
         kinds = [_kind(query.kind)] if query.kind else [each for each in KINDS if each not in HOST_KINDS]
         await self._store.ready(READY_S)
-        found = [list(of_kind(self._service, each).values()) for each in kinds]
-        # Rendering 60,000 ports takes 1.6 s. A controller that is blocked for that long would be considered dead.
-        return await asyncio.to_thread(list_response, self._store.revision, found)
+        return await self._lists.response(tuple(kinds))
 
     async def one_object(self, request: Request) -> ObjectDetails:
         """Return one object with its status, the objects that refer to it, and its rows in NB."""
@@ -350,7 +350,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
 
     async def openapi(_: Request) -> OpenApiDocument:
         """Return the OpenAPI document."""
-        return await asyncio.to_thread(openapi_document, [*calls, *network_only_calls(service, layout)])
+        return await in_background(openapi_document, [*calls, *network_only_calls(service, layout)])
 
     calls.append(get("/v1/openapi.json", openapi))
     return calls
@@ -387,10 +387,10 @@ def _authorized(guard: Guard | None) -> Guard | None:
     if by is None or not by.address:
         return guard
 
-    def check(admission: Admission) -> None:
+    def check(admission: Admission, state: DeclaredState) -> None:
         check_remote(admission.changes)
         if guard is not None:
-            guard(admission)
+            guard(admission, state)
 
     return check
 

@@ -17,10 +17,9 @@ from urllib.parse import quote, urlencode
 
 from ovenbird.client.remote import RemoteServer
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable, UserError, from_json
+from ovenbird.model.limits import MAX_REQUEST_BYTES, MIB
 
 CONNECT_TIMEOUT_S = 2.0
-MAX_REQUEST_BYTES = 32 * 1024 * 1024
-"""Maximum request size. A test keeps it equal to the server's limit."""
 _REMOTE_UNREACHABLE_HINT = (
     "check that this machine can reach TCP port 6660 on the central hosts; if their addresses have changed, run "
     "`ovenbird access add` on one of them and log in with the new token"
@@ -170,9 +169,9 @@ class Client:
 
     def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
         """Send a request to one server. A plain-text response is returned as `{"text": ...}`."""
-        text = None if body is None else json.dumps(body).encode()
+        text = None if body is None else json.dumps(body, ensure_ascii=False).encode(errors="backslashreplace")
         if text is not None and len(text) > MAX_REQUEST_BYTES:
-            limit = f"{MAX_REQUEST_BYTES // 1024 // 1024} MiB"
+            limit = f"{MAX_REQUEST_BYTES // MIB} MiB"
             raise UserError(f"the request is larger than {limit}", hint="nothing was sent; apply it in smaller parts")
         headers = {"Content-Type": "application/json"} if text is not None else {}
         connection, own = connection_to(server, timeout_s)

@@ -2,6 +2,7 @@
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.proposals import Guard
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.records.operations import Activity
 from ovenbird.operations.records import Records
 from ovenbird.plan.ipsec.stages import check_same_stage
@@ -15,13 +16,13 @@ def without_conflicts(service: ControllerService, guard: Guard | None, activity:
     Without an `activity`, only a change of the central hosts can conflict.
     """
 
-    def check(admission: Admission) -> None:
+    def check(admission: Admission, state: DeclaredState) -> None:
         check_same_stage(admission.effective)
         if activity is not None:
             Records(service).check_conflicts(activity)
         elif any(one.old and one.new and changes_centrals(one.old.spec, one.new.spec) for one in admission.effective):
             Records(service).check_conflicts(Activity.CHANGE_CENTRALS)
         if guard is not None:
-            guard(admission)
+            guard(admission, state)
 
     return check

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.proposals import Guard, is_machine
+from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects.kinds import Port
 from ovenbird.model.reports.heartbeat import is_reporting
@@ -54,9 +55,9 @@ async def guarded[T](
 
     `detaches` extends this to the attachments of deleted ports. `override` tells the user how to force the change.
     """
-    state, cluster = service.store.state, service.cluster
+    cluster = service.cluster
 
-    def guard(admission: Admission) -> None:
+    def guard(admission: Admission, state: DeclaredState) -> None:
         namespaces = {port for port, each in state.attachments.items() if not is_machine(each)}
         threats = disruptions_of(admission, state.inventory, cluster, namespaces, detaches=detaches)
         if (threats.ports or threats.hosts) and change_refusal(threats, service.running.now(), cluster):
@@ -93,10 +94,10 @@ class WorkloadWarnings:
     def after(self, guard: Guard | None) -> Guard:
         """Return a guard that runs another one, and then inspects the change."""
 
-        def inspect(admission: Admission) -> None:
+        def inspect(admission: Admission, state: DeclaredState) -> None:
             if guard is not None:
-                guard(admission)
-            old = self._service.store.state.inventory
+                guard(admission, state)
+            old = state.inventory
             self._ports = newly_tracked(admission, old)
             mtu = self._service.cluster.underlay_mtu
             self._outdated = tuple(outdated_settings(admission, old, mtu))

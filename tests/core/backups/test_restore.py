@@ -7,12 +7,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ovenbird.controller.store import proposals
-from ovenbird.controller.store.rollback_and_restore import EarlierState, revert
+from ovenbird.controller.store.rollback_and_restore import EarlierState, admitted
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Bgp, Cluster, Host, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.manifests.documents import parse_documents
 from ovenbird.model.objects.kinds import Key
+from ovenbird.plan.admission.admit import admit_delete
 from ovenbird.plan.capabilities import BASELINE
 
 GATEWAY = frozenset({Role.GATEWAY, Role.COMPUTE})
@@ -90,11 +91,11 @@ class History:
     def apply(self, line: str) -> None:
         documents = documents_of(line)
         with suppress(OvenbirdError):
-            self._commit(proposals.apply(self.state, self.cluster, documents, dry_run=True))
+            self._commit(proposals.admitted(self.state, self.cluster, documents))
 
     def delete(self, line: str) -> None:
         with suppress(OvenbirdError):
-            self._commit(proposals.delete(self.state, [Key(*line.split()[:2])], dry_run=True))
+            self._commit(admit_delete(self.state.inventory, [Key(*line.split()[:2])]))
 
     def remove_host(self, name: str) -> None:
         self.hosts.pop(name, None)
@@ -105,8 +106,8 @@ class History:
     def set_mtu(self, mtu: int) -> None:
         self.underlay_mtu = mtu
 
-    def _commit(self, proposal) -> None:
-        for change in proposal.outcome.changes:
+    def _commit(self, admission) -> None:
+        for change in admission.changes:
             if change.new is None:
                 self.state.inventory.remove(change.key)
             else:
@@ -132,8 +133,7 @@ def test_backup_is_restored_with_all_addresses_after_the_objects_are_lost(steps)
         getattr(history, name)(argument)
     backup = {declared.key: declared for declared in history.state.inventory}
     earlier = EarlierState(objects=backup, attachments=(), cause="", is_backup=True)
-    options = {"dry_run": True, "capabilities": BASELINE, "guests": {}, "guard": None}
-    changes = revert(DeclaredState(), history.cluster, earlier, **options).outcome.changes
+    changes = admitted(DeclaredState(), history.cluster, earlier, BASELINE).changes
     assert {change.key: (change.new.spec, change.new.assigned) for change in changes} == {
         key: (declared.spec, declared.assigned) for key, declared in backup.items()
     }

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -17,6 +18,7 @@ from tests.raft_cluster import OVENBIRD_SCHEMA, run
 from tests.waiting import eventually
 
 from ovenbird.controller.events import APPLY_OUTCOME_RESOLVED, STORE_READY, Events
+from ovenbird.controller.store import proposals
 from ovenbird.controller.store.records import CLUSTER_UUID
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Database
@@ -97,6 +99,33 @@ async def test_change_acknowledged_by_one_host_is_visible_on_another(dbs: Databa
             assert [change.action for change in shown.changes] == ["unchanged"]
             await here.delete([Key("Port", f"vm{number}")])
             assert (await there.apply(documents(vm))).changes[0].action == "create"
+
+
+@pytest.mark.parametrize("dry_run", [True, False])
+async def test_state_keeps_changing_during_a_validation(dbs: Databases, store: Store, monkeypatch, dry_run) -> None:
+    admitted, began, may_end = proposals.admitted, threading.Event(), threading.Event()
+
+    def slowly(state, cluster, wanted, **options):
+        if wanted[0].name == "slow":
+            began.set()
+            assert may_end.wait(30)
+        return admitted(state, cluster, wanted, **options)
+
+    await store.apply(documents(network("blue", "10.0.0.0/24")))
+    monkeypatch.setattr(proposals, "admitted", slowly)
+    slow = asyncio.create_task(store.apply(documents(port("slow", "blue")), dry_run=dry_run))
+    try:
+        await eventually(began.is_set, within_s=10)
+        async with store_of(dbs, "c2") as other:
+            # A plan does not even delay the changes through its own host.
+            await (store if dry_run else other).apply(documents(port("quick", "blue")))
+        quick = await eventually(lambda: store.inventory.get(Key("Port", "quick")), within_s=10)
+    finally:
+        may_end.set()
+    outcome = await slow
+    has_same_address = outcome.changes[0].new.assigned.address == quick.assigned.address
+    assert (outcome.revision, has_same_address) == ((1, True) if dry_run else (3, False))
+    assert store.inventory.address_owner(Key("Network", "blue"), quick.assigned.address) == quick.key
 
 
 async def test_a_file_with_one_bad_object_changes_nothing(store: Store) -> None:

@@ -15,12 +15,13 @@ import pytest
 from tests.interfaces.http.api_support import NETWORK, ask, files, names, raw
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.api.http.boundary import MAX_BODY_BYTES, http_status
+from ovenbird.api.http.boundary import http_status
 from ovenbird.api.server import listen, serve
 from ovenbird.client.client import Client, NotListening
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Bug, Degraded, Down, OvenbirdError, Refused, Timeout, Unavailable, UserError
+from ovenbird.model.limits import MAX_REQUEST_BYTES
 from ovenbird.model.manifests.schema import json_schema
 
 
@@ -140,8 +141,10 @@ def test_refusals_have_their_status_and_code(tier, request_line, body, status, c
 
 
 def test_oversized_request_is_refused_before_it_is_fully_read(tier):
-    head = f"POST /v1/apply HTTP/1.1\r\nHost: x\r\nContent-Length: {10 * MAX_BODY_BYTES}\r\nConnection: close\r\n\r\n"
-    status, answer = raw(tier.socket(), head.encode() + b"x" * (MAX_BODY_BYTES + 1))
+    head = (
+        f"POST /v1/apply HTTP/1.1\r\nHost: x\r\nContent-Length: {10 * MAX_REQUEST_BYTES}\r\nConnection: close\r\n\r\n"
+    )
+    status, answer = raw(tier.socket(), head.encode() + b"x" * (MAX_REQUEST_BYTES + 1))
     assert (status, answer["error"]["code"]) == (400, "bad_request")
     assert "MiB" in answer["error"]["message"]
 

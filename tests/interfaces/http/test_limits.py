@@ -10,6 +10,7 @@ from tests.waiting import eventually_sync
 from ovenbird.api.http import boundary, connections
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable, UserError
+from ovenbird.model.limits import MAX_MANIFEST_BYTES, MAX_REQUEST_BYTES
 
 
 def connect(tier) -> socket.socket:
@@ -72,8 +73,15 @@ def test_concurrent_large_requests_are_limited(tier, monkeypatch):
 
 
 def test_client_refuses_an_oversized_request(api):
+    with pytest.raises(UserError, match="larger than 65 MiB"):
+        api.post("/v1/delete", {"objects": [], "more": "#" * (MAX_REQUEST_BYTES + 1)})
+
+
+def test_manifest_of_the_documented_size_is_accepted_although_json_doubles_it(api):
+    text = ("#" + '"' * 1022 + "\n") * (MAX_MANIFEST_BYTES // 1024)
+    assert api.post("/v1/apply", {"documents": [{"text": text}], "dry_run": True})["changes"] == []
     with pytest.raises(UserError, match="larger than 32 MiB"):
-        api.post("/v1/delete", {"objects": [], "more": "#" * (boundary.MAX_BODY_BYTES + 1)})
+        api.post("/v1/apply", {"documents": [{"text": text}, {"text": "#"}], "dry_run": True})
 
 
 @pytest.mark.parametrize(

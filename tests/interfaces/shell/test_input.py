@@ -9,10 +9,10 @@ import yaml
 from tests.interfaces.central import Central
 from tests.interfaces.command import PROGRAM, ovenbird
 
-from ovenbird.api.http.boundary import MAX_BODY_BYTES
 from ovenbird.cli.manual import examples
-from ovenbird.client.client import MAX_REQUEST_BYTES, Client
+from ovenbird.client.client import Client
 from ovenbird.model.errors import UserError
+from ovenbird.model.limits import MAX_REQUEST_BYTES
 
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 GOOD = NETWORK + "".join(f"---\nkind: Port\nname: {name}\nspec: {{network: blue}}\n" for name in ("web", "app", "db"))
@@ -91,11 +91,10 @@ def test_utf16_is_accepted_and_latin1_is_refused(tier, tmp_path):
 
 
 def test_oversized_input_is_neither_fully_read_nor_sent(tmp_path):
-    assert MAX_REQUEST_BYTES == MAX_BODY_BYTES
     done = ovenbird("apply", "-f", "/dev/zero")
     assert done.status == 2
     assert "larger than 32 MiB" in done.err
-    with pytest.raises(UserError, match="larger than 32 MiB"):
+    with pytest.raises(UserError, match="larger than 65 MiB"):
         Client([tmp_path / "nobody.sock"]).post("/v1/apply", {"text": "\n" * (MAX_REQUEST_BYTES // 2)})
 
 

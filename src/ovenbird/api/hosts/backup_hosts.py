@@ -4,7 +4,6 @@ They survive the central hosts and keep forwarding. Once they are declared, the 
 routers, attachments and tunnels in place, and each can join like a reinstalled host.
 """
 
-import asyncio
 from dataclasses import replace
 
 from starlette.requests import Request
@@ -22,6 +21,7 @@ from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host
 from ovenbird.operations.declared_hosts import declared_cluster
 from ovenbird.plan.backups.hosts import inherited_settings
+from ovenbird.process.background import in_background
 
 READY_S = 20.0
 CALL_S = 60.0
@@ -37,7 +37,7 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
         Hosts that are declared get the backup's settings that they lack, and the cluster gets `manage_foreign_routers`.
         A cluster that already has networks refuses the request with the code `has_networks`.
         """
-        backup = await asyncio.to_thread(state_from_rows, dict(body.rows))
+        backup = await in_background(state_from_rows, dict(body.rows))
         await store.ready(READY_S)
         _require_new_cluster(service)
         declared = store.inventory.of_kind("Host")

@@ -297,14 +297,10 @@ class JoinEndpoint:
             _check_repeat(name, existing, spec)
             return join_tokens.NOTHING
         documents = [Document("Host", name, admit_join(state, name, spec))]
-        change = proposals.apply(
-            state,
-            self._service.cluster,
-            documents,
-            dry_run=False,
-            joining={name},
-            observed=proposals.Observed(guard=guard),
-        )
+        admission = proposals.admitted(state, self._service.cluster, documents, joining={name})
+        if guard is not None:
+            guard(admission, state)
+        change = proposals.propose_objects(state, admission, dry_run=False)
         return join_tokens.use_to_join(state, token, key, change)
 
     def _propose_rejoin(self, name: str, secret_hash: str, scope: Scope, key: str) -> Proposal[Any]:

@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from _typeshed import DataclassInstance
 
 API_BUG = "api.bug"
-MAX_BODY_BYTES = 32 * 1024 * 1024
-"""Manifests for 100,000 ports take about 10 MB."""
 LARGE_BODY_BYTES = 1024 * 1024
 MAX_LARGE_REQUESTS = 4
 """Maximum number of concurrent requests above `LARGE_BODY_BYTES`: parsing one takes many times its size in memory."""

@@ -3,7 +3,6 @@
 On a central host's Unix socket, anyone who can open the socket may call every endpoint (`ovenbird.api.server`).
 """
 
-import asyncio
 import inspect
 import re
 from collections import Counter
@@ -32,6 +31,7 @@ from ovenbird.api.http.boundary import (
 from ovenbird.api.http.replies import Body, Query
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean, explain_one, field_text, fields_at
+from ovenbird.process.background import in_background
 
 MAX_PROBLEMS = 50
 MAX_TEXT = 200
@@ -45,7 +45,7 @@ async def validated(request: Request, body: type[Body] | None, query: type[Query
     if body is not None or request.method not in ("GET", "HEAD"):  # a DELETE must not ignore {"dry_run": true}
         raw = await read_body(request, body.max_bytes if body else MAX_UNUSED_BODY_BYTES)
     if len(raw) > LARGE_BODY_BYTES:
-        return await asyncio.to_thread(_validate, request, raw, body, query)
+        return await in_background(_validate, request, raw, body, query)
     return _validate(request, raw, body, query)
 
 

@@ -16,7 +16,6 @@ from ovenbird.api.objects.schemas import (
     KindDetails,
     NorthboundRow,
     ObjectDetails,
-    Objects,
     Outcome,
     Realisation,
     RevisionProgress,
@@ -30,6 +29,7 @@ from ovenbird.controller.store.event_log import current_requester
 from ovenbird.controller.store.proposals import ApplyOutcome
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import MAX_SUGGESTION_CANDIDATES
+from ovenbird.model.limits import MAX_MANIFEST_BYTES, too_large_manifests
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
 from ovenbird.model.manifests.documents import Document, bad_input, parse_documents, spec_to_json
 from ovenbird.model.objects.kinds import Declared, Key
@@ -47,6 +47,8 @@ def parse_files(files: Sequence[File]) -> list[Document]:
 
     Large files take seconds: call this in a thread.
     """
+    if sum(len(each.text) for each in files) > MAX_MANIFEST_BYTES:
+        raise too_large_manifests()
     documents: list[Document] = []
     problems: list[Problem] = []
     names: list[str] = []
@@ -61,14 +63,19 @@ def parse_files(files: Sequence[File]) -> list[Document]:
     return documents
 
 
+def may_see_passwords() -> bool:
+    """Return whether the user of the current request may see the passwords in objects."""
+    by = current_requester.get()
+    return by is None or by.may_change
+
+
 def object_json(declared: Declared) -> DeclaredObject:
     """Return an object as JSON. Passwords are hidden from read-only users."""
-    by = current_requester.get()
     spec = spec_to_json(declared.spec)
     return {
         "kind": declared.kind,
         "name": declared.name,
-        "spec": spec if by is None or by.may_change else without_passwords(spec),
+        "spec": spec if may_see_passwords() else without_passwords(spec),
         "assigned": _assigned(declared),
         "revision": declared.revision,
     }
@@ -87,10 +94,9 @@ def _assigned(declared: Declared) -> Assigned:
     return found
 
 
-def list_response(revision: int, kinds: Sequence[Sequence[Declared]]) -> JsonResponse[Objects]:
-    """Return the response that lists objects, sorted by name within each kind."""
-    objects = [object_json(each) for of_kind in kinds for each in sorted(of_kind, key=lambda one: one.name)]
-    return JsonResponse({"revision": revision, "objects": objects})
+def outcome_response(outcome: ApplyOutcome) -> JsonResponse[Outcome]:
+    """Return `outcome_json` as a response. A large change takes seconds: call this in a thread."""
+    return JsonResponse(outcome_json(outcome))
 
 
 def outcome_json(outcome: ApplyOutcome) -> Outcome:

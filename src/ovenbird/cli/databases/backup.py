@@ -26,10 +26,11 @@ lazy from ovenbird.central.backups import transfer
 lazy from ovenbird.central.backups.backups import UNPACKED_PREFIX, BackupMetadata, Backups, Rows, Unpacked, unpack
 lazy from ovenbird.central.backups.export import read_exports
 lazy from ovenbird.cli.databases import backup_foreign_rows
-lazy from ovenbird.client.client import MAX_REQUEST_BYTES, Client
+lazy from ovenbird.client.client import Client
 lazy from ovenbird.model.cluster import Cluster, Database, Host
 lazy from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable, UserError
 lazy from ovenbird.model.layout import Layout
+lazy from ovenbird.model.limits import MAX_REQUEST_BYTES
 lazy from ovenbird.operations.databases.backup_foreign_rows import ForeignRestore, Mode, Restored
 lazy from ovenbird.plan.backups import nb_restore
 lazy from ovenbird.plan.backups.hosts import join_options

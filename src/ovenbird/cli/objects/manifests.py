@@ -9,9 +9,9 @@ import click
 
 from ovenbird.cli.shell.options import UNSET
 from ovenbird.cli.shell.output import say
-from ovenbird.client.client import MAX_REQUEST_BYTES
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.text import decoded
+from ovenbird.model.limits import MAX_MANIFEST_BYTES, too_large_manifests
 
 SUFFIXES = (".yaml", ".yml", ".json")
 
@@ -57,7 +57,7 @@ def documents(files: Sequence[str]) -> list[dict[str, str]]:
     """Return `[{"file": name, "text": text}]`. Raises a UserError that lists every unreadable file."""
     found: list[dict[str, str]] = []
     problems: list[Problem] = []
-    remaining = MAX_REQUEST_BYTES
+    remaining = MAX_MANIFEST_BYTES
     for file in dict.fromkeys(files):
         shown = click.format_filename(file)
         try:
@@ -93,10 +93,7 @@ def _read(file: str, remaining: int) -> Iterator[tuple[str, bytes]]:
 def _read_limited(source: BinaryIO, remaining: int) -> bytes:
     data = source.read(remaining + 1)
     if len(data) > remaining:
-        limit = f"{MAX_REQUEST_BYTES // 1024 // 1024} MiB"
-        raise UserError(
-            f"the manifests are larger than {limit}, the limit for one change", hint="apply them in smaller parts"
-        )
+        raise too_large_manifests()
     return data
 
 

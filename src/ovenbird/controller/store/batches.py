@@ -144,6 +144,12 @@ class Batches:
         self._rows: dict[Key, Stored] = {}
         self._expected: dict[BatchId, Batch] = {}
 
+    def copy(self) -> Batches:
+        """Return an independent copy."""
+        other = Batches()
+        other._batches, other._entries, other._rows = self._batches.copy(), self._entries.copy(), self._rows.copy()
+        return other
+
     def __len__(self) -> int:
         return len(self._batches)
 

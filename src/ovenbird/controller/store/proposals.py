@@ -31,7 +31,7 @@ from ovenbird.model.objects.kinds import Key, Port, Router
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
-from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
+from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.bgp import routed_physnets
 from ovenbird.plan.admission.host_addresses import host_addresses
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_hosts
@@ -76,8 +76,8 @@ def pending_settings(each: AttachmentRecord, view: InventoryView, underlay_mtu: 
     )
 
 
-Guard = Callable[[Admission], None]
-"""Inspects an admitted change, and raises to reject it."""
+Guard = Callable[[Admission, DeclaredState], None]
+"""Inspects a change and the state against which it was admitted, and raises to reject it. It runs on the event loop."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +87,6 @@ class Observed:
     probed: ProbeResults | None = None
     interfaces: Mapping[str, HostLinks] | None = None
     """By host."""
-    guard: Guard | None = None
     foreign: ForeignAddresses = field(default_factory=dict)
 
 
@@ -109,21 +108,6 @@ class ApplyOutcome:
     """The revision to roll back to in order to undo the changes; None if a rollback cannot undo them."""
 
 
-def apply(
-    state: DeclaredState,
-    cluster: Cluster,
-    documents: Sequence[Document],
-    *,
-    dry_run: bool,
-    joining: Collection[str] = (),
-    capabilities: Capabilities = BASELINE,
-    observed: Observed = NOTHING_OBSERVED,
-) -> Proposal[ApplyOutcome]:
-    """Propose to apply these documents. `joining` names the hosts that may be new."""
-    admission = admitted(state, cluster, documents, joining=joining, capabilities=capabilities, observed=observed)
-    return propose_objects(state, admission, dry_run=dry_run)
-
-
 def admitted(
     state: DeclaredState,
     cluster: Cluster,
@@ -131,11 +115,14 @@ def admitted(
     *,
     deleted: Collection[Key] = (),
     joining: Collection[str] = (),
-    capabilities: Capabilities,
-    observed: Observed,
+    capabilities: Capabilities = BASELINE,
+    observed: Observed = NOTHING_OBSERVED,
     is_backup: bool = False,
 ) -> Admission:
-    """Return the changes for these documents, once they have passed every check and the guard."""
+    """Return the changes for these documents, once they have passed every check.
+
+    `joining` names the hosts that may be new.
+    """
     admission = admit(
         state.inventory,
         documents,
@@ -162,10 +149,7 @@ def admitted(
         )
         admission = replace(admission, warnings=(*admission.warnings, *about_hosts))
     require_versions(admission.effective, _versions(state, joining), __version__)
-    admission = _with_attached(state, cluster, documents, admission, is_backup=is_backup)
-    if observed.guard is not None:
-        observed.guard(admission)
-    return admission
+    return _with_attached(state, cluster, documents, admission, is_backup=is_backup)
 
 
 def host_vlans(state: DeclaredState) -> dict[str, str]:
@@ -216,19 +200,11 @@ def gateways_by_physnet(cluster: Cluster) -> Counter[str]:
     return Counter(physnet for host in cluster.hosts if Role.GATEWAY in host.roles for physnet in host.physnets)
 
 
-def delete(
-    state: DeclaredState,
-    keys: Sequence[Key],
-    *,
-    dry_run: bool,
-    detach: bool = False,
-    guard: Guard | None = None,
+def propose_deletion(
+    state: DeclaredState, admission: Admission, *, dry_run: bool, detach: bool
 ) -> Proposal[ApplyOutcome]:
-    """Propose to delete these objects from the desired state. Attached ports are refused without `detach`."""
-    admission = admit_delete(state.inventory, keys)
-    if guard is not None:
-        guard(admission)
-    ports = [key.name for key in keys if key.kind == "Port"]
+    """Propose an admitted deletion. Attached ports are refused without `detach`."""
+    ports = [change.key.name for change in admission.changes if change.key.kind == "Port"]
     if not detach and (attached := [state.attachments[port] for port in ports if port in state.attachments]):
         problems = [
             Problem(
@@ -282,7 +258,7 @@ def propose_objects(
         summary, outcome = replace(summary, previous=previous), _with_rollback(outcome, changes, previous)
 
     def is_applied() -> bool:
-        return _is_applied(state, changes, revision) and all(_is_attached(state, each) for each in attach)
+        return _is_applied(state.live, changes, revision) and all(_is_attached(state.live, each) for each in attach)
 
     return Proposal(outcome, txn, is_applied, rows=len(changes) + len(attach), summary=summary)
 

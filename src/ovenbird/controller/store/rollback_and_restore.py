@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.controller.store import proposals
 from ovenbird.controller.store.marks import change_marks, require_same_operations
-from ovenbird.controller.store.proposals import ApplyOutcome, Guard
+from ovenbird.controller.store.proposals import ApplyOutcome
 from ovenbird.controller.store.records import AttachmentRecord
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.writer import Proposal
@@ -18,6 +18,7 @@ from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.capabilities import Capabilities
+from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.objects.inventory import InventoryView
 
 
@@ -43,32 +44,34 @@ class Overtaken(Timeout):
     """Another change was committed after the earlier state was derived."""
 
 
-def revert(
-    state: DeclaredState,
-    cluster: Cluster,
-    earlier: EarlierState,
-    *,
-    dry_run: bool,
-    capabilities: Capabilities,
-    guests: Mapping[str, str],
-    guard: Guard | None,
-) -> Proposal[ApplyOutcome]:
-    """Propose to return to an earlier state. `guests` maps the ports that must not be attached to their guests' hosts.
-
-    An attachment that cannot be restored causes a warning, in a dry run too.
-    """
+def admitted(state: DeclaredState, cluster: Cluster, earlier: EarlierState, capabilities: Capabilities) -> Admission:
+    """Return the changes that lead to an earlier state, once they have passed every check."""
     if earlier.based_on not in (None, state.revision):
         raise Overtaken("other changes keep being applied", code="conflict", hint="nothing was changed; try again")
     objects = {key: old for key, old in earlier.objects.items() if key.kind not in HOST_KINDS}
-    admission = proposals.admitted(
+    return proposals.admitted(
         state,
         cluster,
         [Document(old.kind, old.name, old.spec, was=old) for old in objects.values() if old is not None],
         deleted=[key for key, old in objects.items() if old is None and state.inventory.get(key) is not None],
         capabilities=capabilities,
-        observed=proposals.Observed(guard=guard),
         is_backup=earlier.is_backup,
     )
+
+
+def propose(
+    state: DeclaredState,
+    admission: Admission,
+    *,
+    cluster: Cluster,
+    earlier: EarlierState,
+    dry_run: bool,
+    guests: Mapping[str, str],
+) -> Proposal[ApplyOutcome]:
+    """Propose to return to an earlier state. `guests` maps the ports that must not be attached to their guests' hosts.
+
+    An attachment that cannot be restored causes a warning, in a dry run too.
+    """
     assert admission.view is not None
     wanted = {each.port: each for each in earlier.attachments if each.port not in state.attachments}
     obstacles = list(_obstacles(admission.view, cluster, wanted, guests, dry_run=dry_run))

@@ -3,8 +3,10 @@
 It must never write or wait. The store's pump task feeds it one complete change set at a time.
 """
 
+import copy
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -96,7 +98,11 @@ class DeclaredState:
         """Stored objects that this version cannot read, with the reason."""
         self.batches = Batches()
         """Large changes that are not unpacked into Object rows yet. Their objects are part of the desired state."""
+        self.live = self
+        """The state that is kept up to date, which is another one if this is a snapshot."""
         self._expected: dict[Key, tuple[Declared, Mapping[str, Any]]] = {}
+        self._sharers: set[DeclaredState] = set()
+        """The snapshots that share the inventory."""
 
     @property
     def revision(self) -> int:
@@ -115,8 +121,27 @@ class DeclaredState:
 
     def expect(self, writing: Mapping[Key, tuple[Declared, Mapping[str, Any]]], batches: Iterable[Batch] = ()) -> None:
         """Register the objects and rows being written, so that they need no parsing when the server sends them back."""
-        self._expected = dict(writing)
-        self.batches.expect(batches)
+        self.live._expected = dict(writing)
+        self.live.batches.expect(batches)
+
+    @contextmanager
+    def snapshot(self) -> Iterator[DeclaredState]:
+        """Provide a copy that a thread can read while this state changes.
+
+        The inventory is shared, and is copied only if an object changes meanwhile. After a cancellation it stays
+        shared, because the thread may still be running.
+        """
+        frozen = copy.copy(self)
+        for name, value in vars(self).items():
+            if isinstance(value, dict | set | list | Batches):
+                setattr(frozen, name, value.copy())
+        self._sharers.add(frozen)
+        try:
+            yield frozen
+        except Exception:
+            self._sharers.discard(frozen)
+            raise
+        self._sharers.discard(frozen)
 
     def feed(self, changes: Iterable[RowChange]) -> StateChange:
         """Apply the row changes of one transaction, or the initial content, and return their effect."""
@@ -209,6 +234,9 @@ class DeclaredState:
             self._put(key, stored, change)
 
     def _put(self, key: Key, declared: Declared | None, change: StateChange) -> None:
+        if self._sharers:
+            self.inventory = self.inventory.copy()
+            self._sharers.clear()
         change.objects.setdefault(key, self.inventory.get(key))
         if self.unreadable:
             self.unreadable.pop(key, None)

@@ -39,15 +39,18 @@ from ovenbird.model.records.marks import UUID_MARK
 from ovenbird.model.records.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, DeadlineExceeded, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
+from ovenbird.plan.admission.admit import admit_delete
 from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.databases.lineage import Lineage
 from ovenbird.plan.databases.terms import STANDBYS, TERMS, Copy, Safety, read_copy, safety
 from ovenbird.plan.northbound.foreign_addresses import ForeignAddresses
+from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.operations.rbac import access_mark
 from ovenbird.plan.status.silence import Reception
+from ovenbird.process.background import in_background
 from ovenbird.process.system.keys import tls_of
 
 _WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(
@@ -101,7 +104,6 @@ class Store:
             bulk_operations=BULK_OPERATIONS,
         )
         self.reception = Reception()
-        self.still = asyncio.Lock()
         self._writer = Writer(self)
         self._replica = Replica(self.client, TABLES)
         self.state = DeclaredState()
@@ -309,19 +311,14 @@ class Store:
 
         `joining` names the hosts that may be new.
         """
-        return await self._writer.write(
-            lambda: proposals.apply(
-                self.state,
-                self.cluster,
-                documents,
-                dry_run=dry_run,
-                joining=joining,
-                capabilities=self._capabilities(),
-                observed=proposals.Observed(probed=probed, interfaces=interfaces, guard=guard, foreign=self._foreign()),
-            ),
-            timeout_s=timeout_s,
-            objects=len(documents),
-        )
+
+        def admit(state: DeclaredState) -> Callable[[], Admission]:
+            observed = proposals.Observed(probed=probed, interfaces=interfaces, foreign=self._foreign())
+            check = partial(proposals.admitted, state, self.cluster, documents, joining=joining)
+            return partial(check, capabilities=self._capabilities(), observed=observed)
+
+        propose = partial(proposals.propose_objects, dry_run=dry_run)
+        return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(documents), timeout_s=timeout_s)
 
     async def delete(
         self,
@@ -334,11 +331,12 @@ class Store:
     ) -> ApplyOutcome:
         """Delete objects atomically. Raises Refused if one is in use, naming the objects that use it."""
         wanted = tuple(keys)
-        return await self._writer.write(
-            lambda: proposals.delete(self.state, wanted, dry_run=dry_run, detach=detach, guard=guard),
-            timeout_s=timeout_s,
-            objects=len(wanted),
-        )
+
+        def admit(state: DeclaredState) -> Callable[[], Admission]:
+            return partial(admit_delete, state.inventory, wanted)
+
+        propose = partial(proposals.propose_deletion, dry_run=dry_run, detach=detach)
+        return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(wanted), timeout_s=timeout_s)
 
     async def revert(
         self,
@@ -348,20 +346,41 @@ class Store:
         guests: Mapping[str, str],
         guard: Guard | None,
     ) -> ApplyOutcome:
-        """Return objects and attachments to an earlier state atomically. See `rollback_and_restore.revert`."""
-        return await self._writer.write(
-            lambda: rollback_and_restore.revert(
-                self.state,
-                self.cluster,
-                earlier,
-                dry_run=dry_run,
-                capabilities=self._capabilities(),
-                guests=guests,
-                guard=guard,
-            ),
-            timeout_s=WRITE_TIMEOUT_S,
-            objects=len(earlier.objects),
+        """Return objects and attachments to an earlier state atomically. See `rollback_and_restore.propose`."""
+
+        def admit(state: DeclaredState) -> Callable[[], Admission]:
+            return partial(rollback_and_restore.admitted, state, self.cluster, earlier, self._capabilities())
+
+        propose = partial(
+            rollback_and_restore.propose, cluster=self.cluster, earlier=earlier, dry_run=dry_run, guests=guests
         )
+        return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(earlier.objects))
+
+    async def _change(
+        self,
+        admit: Callable[[DeclaredState], Callable[[], Admission]],
+        guard: Guard | None,
+        propose: Callable[[DeclaredState, Admission], Proposal[ApplyOutcome]],
+        *,
+        dry_run: bool,
+        objects: int,
+        timeout_s: float = WRITE_TIMEOUT_S,
+    ) -> ApplyOutcome:
+        """Validate a change against a snapshot, beside the event loop, and commit it.
+
+        `admit` gathers on the loop what is needed from NB, and returns the validation.
+        """
+        # A real change holds the writer's turn, so it must not wait behind the computations of readers.
+        compute = in_background if dry_run else asyncio.to_thread
+
+        async def validated() -> Proposal[ApplyOutcome]:
+            with self.state.snapshot() as state:
+                admission = await compute(admit(state))
+                if guard is not None:
+                    guard(admission, state)
+                return await compute(propose, state, admission)
+
+        return await self._writer.write_validated(validated, timeout_s=timeout_s, objects=objects, dry_run=dry_run)
 
     async def attach(
         self, port: str, node: str, spec: Mapping[str, Any], *, timeout_s: float = WRITE_TIMEOUT_S
@@ -403,11 +422,9 @@ class Store:
             if (is_new := self.client.session is not session) or any(row.table == "Node" for row in changes.rows):
                 self.reception = self.reception.heard(time.monotonic(), is_new_session=is_new)
                 session = self.client.session
-            version = self._replica.version
+            self._fed_version = self._replica.version
             unreadable = set(self.state.unreadable)
-            async with self.still:
-                self._fed_version = version
-                change = self.state.feed((row.table, row.old, row.new) for row in changes.rows)
+            change = self.state.feed((row.table, row.old, row.new) for row in changes.rows)
             for key in set(self.state.unreadable) - unreadable:
                 self.events.emit(STORE_OBJECT_UNREADABLE, object=str(key), why=self.state.unreadable[key])
             if change.cluster:

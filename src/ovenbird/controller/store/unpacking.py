@@ -115,7 +115,7 @@ def unpack_first[T](
     return Proposal(
         outcome,
         unpack(batch),
-        lambda: batch.id not in state.batches.ids,
+        lambda: batch.id not in state.live.batches.ids,
         rows=len(batch.entries),
         is_final=is_final,
     )

@@ -15,7 +15,7 @@ The writer must never retry without checking the outcome, nor report a success t
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Protocol
@@ -45,8 +45,8 @@ ROW_S = 0.002
 """Added to the deadline for each row written."""
 CONFLICT_WAIT_S = 0.5
 """After a conflict, how long to wait for the conflicting change to arrive before retrying anyway."""
-THREAD_OBJECTS = 500
-"""With this many objects or more, validation (30 us each) would block the event loop for too long."""
+BULK_OBJECTS = 500
+"""With this many objects or more, a garbage collection during the change would take 0.1 s and free nothing."""
 READ_BACK_S = 2.0
 """How long a writer waits for its own change to appear in the local state before it returns."""
 
@@ -77,8 +77,6 @@ class WriteTarget(Protocol):
     client: Client
     state: DeclaredState
     events: Events
-    still: asyncio.Lock
-    """Hold this lock to keep the state from changing across an await."""
 
     @property
     def revision(self) -> int:
@@ -112,14 +110,39 @@ class Writer:
         self._target = target
         self._turn = asyncio.Lock()
 
-    async def write[T](self, propose: Callable[[], Proposal[T]], *, timeout_s: float, objects: int = 0) -> T:
+    async def write[T](self, propose: Callable[[], Proposal[T]], *, timeout_s: float) -> T:
         """Commit the proposal that `propose` makes from the latest state. Its exceptions propagate to the caller.
 
-        With many `objects`, `propose` runs in a thread, where it may read the state but must not change it. Unavailable
-        means that nothing was written. Timeout says whether something may have been written.
+        Unavailable means that nothing was written. Timeout says whether something may have been written.
         """
-        is_large = objects >= THREAD_OBJECTS
-        attempt = _Attempt(self._target, propose, timeout_s, in_thread=is_large)
+
+        async def proposed() -> Proposal[T]:
+            return propose()
+
+        async with self._own_turn(timeout_s):
+            return await self._run(_Attempt(self._target, proposed, timeout_s, dry_run=False))
+
+    async def write_validated[T](
+        self, propose: Callable[[], Awaitable[Proposal[T]]], *, timeout_s: float, objects: int, dry_run: bool
+    ) -> T:
+        """Like `write`, for a proposal that takes time. A dry run writes nothing, and so delays no other change."""
+        async with contextlib.nullcontext() if dry_run else self._own_turn(timeout_s):
+            load = BulkLoad()
+            if objects >= BULK_OBJECTS:
+                load.begin()
+            try:
+                return await self._run(_Attempt(self._target, propose, timeout_s, dry_run=dry_run))
+            finally:
+                load.end()
+
+    async def _run[T](self, attempt: _Attempt[T]) -> T:
+        outcome = await attempt.run()
+        if (written := unacknowledged.get()) is not None and (copy := self._target.copy) is not None:
+            written.append(copy.lineage)
+        return outcome
+
+    @contextlib.asynccontextmanager
+    async def _own_turn(self, timeout_s: float) -> AsyncIterator[None]:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._turn.acquire()
@@ -127,16 +150,9 @@ class Writer:
             raise Timeout(
                 "another change is still being written", hint="nothing was changed; try again", code="busy"
             ) from None
-        load = BulkLoad()
-        if is_large:
-            load.begin()  # these objects are long-lived: a garbage collection would take 0.1 s and free nothing
         try:
-            outcome = await attempt.run()
-            if (written := unacknowledged.get()) is not None and (copy := self._target.copy) is not None:
-                written.append(copy.lineage)
-            return outcome
+            yield
         finally:
-            load.end()
             self._turn.release()
 
 
@@ -144,10 +160,10 @@ class _Attempt[T]:
     """One write, from its first proposal to its result."""
 
     def __init__(
-        self, target: WriteTarget, propose: Callable[[], Proposal[T]], timeout_s: float, *, in_thread: bool
+        self, target: WriteTarget, propose: Callable[[], Awaitable[Proposal[T]]], timeout_s: float, *, dry_run: bool
     ) -> None:
         self._target = target
-        self._in_thread = in_thread
+        self._dry_run = dry_run
         self._propose = propose
         self._clock = asyncio.get_running_loop().time
         self._timeout_s = timeout_s
@@ -166,6 +182,9 @@ class _Attempt[T]:
                 self._target.events.emit(APPLY_OUTCOME_RESOLVED, revision=self._target.revision)
                 return committed.outcome
             version = self._target.state.version
+            # Reports of hosts arrive during a long validation, which would then have to be repeated.
+            if self._dry_run and not self._caught_up and not await self._is_newest(version):
+                continue
             try:
                 proposal = await self._make_proposal()
             except OvenbirdError:
@@ -184,12 +203,9 @@ class _Attempt[T]:
                     return proposal.outcome
 
     async def _make_proposal(self) -> Proposal[T]:
-        if not self._in_thread:
-            return self._propose()
         began_s = self._clock()
         try:
-            async with self._target.still:
-                return await asyncio.to_thread(self._propose)
+            return await self._propose()
         finally:
             self._deadline_s += self._clock() - began_s  # validation time does not count toward the timeout
 

@@ -338,6 +338,14 @@ class Inventory(_Indexed):
         for declared in objects:
             self.put(declared)
 
+    def copy(self) -> Inventory:
+        """Return an independent inventory with the same objects. The cost is linear in their number."""
+        other = Inventory()
+        other._kinds = {kind: objects.copy() for kind, objects in self._kinds.items()}
+        other._terms = {term: keys.copy() if isinstance(keys, set) else keys for term, keys in self._terms.items()}
+        other._bitmaps, other.version = self._bitmaps.copy(), self.version
+        return other
+
     def __len__(self) -> int:
         return sum(map(len, self._kinds.values()))
 

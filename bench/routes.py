@@ -1,0 +1,109 @@
+"""Benchmark: the time that each route of the API takes, and for how long it holds up the controller.
+
+    .venv/bin/python -m bench.routes [--sites NAME...] [--only TEXT]        (needs root and an idle machine)
+
+It uses the lab of `bench.failover`, and prints one JSON line for each request of `bench.route_cases`. A GET is also
+sent by 50 readers at once. Meanwhile another process asks the same agent for `/health/live` every 10 ms. The longest
+wait for that, `stall_ms`, is how much later the controller could have noticed a failure.
+"""
+
+import argparse
+import multiprocessing
+import os
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from multiprocessing.sharedctypes import Synchronized
+from pathlib import Path
+
+from bench.changes_go_on import exit_on_sigterm
+from bench.failover import DEDICATED, READY_S, await_rest, declare
+from bench.host_costs import process_counters
+from bench.line import Goal, print_line
+from bench.route_cases import Case, cases
+from bench.sites import SITES, Site
+
+from ovenbird.client.client import Client
+from ovenbird.model.errors import OvenbirdError
+from ovenbird_lab.lab.database import ovenbird_rows
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.spec import from_yaml
+
+READERS = 50
+PROBE_S = 0.01
+_ROWS = {"Object": ("kind", "name", "spec", "assigned", "revision"), "Attachment": ("port", "node", "spec")}
+
+
+def _probe(socket: Path, longest_s: Synchronized[float]) -> None:
+    api = Client([socket])
+    while True:
+        began_s = time.monotonic()
+        api.get("/health/live", timeout_s=READY_S)
+        longest_s.value = max(longest_s.value, time.monotonic() - began_s)
+        time.sleep(PROBE_S)
+
+
+@contextmanager
+def _probing(socket: Path) -> Iterator[Synchronized[float]]:
+    """Provide the longest wait so far. The readers' threads would delay a probe in this process."""
+    context = multiprocessing.get_context("fork")
+    longest_s = context.Value("d", 0.0)
+    process = context.Process(target=_probe, args=(socket, longest_s))
+    process.start()
+    try:
+        yield longest_s
+    finally:
+        process.kill()
+        process.join()
+
+
+def _send(socket: Path, case: Case, declared: int) -> str:
+    """Return the error of a request, or ""."""
+    try:
+        Client([socket]).request(case.method, case.target.format(declared=declared), case.body, timeout_s=READY_S)
+    except OvenbirdError as error:
+        return str(error)
+    return ""
+
+
+def measure(lab: Lab, site: Site, name: str, only: str) -> None:
+    """Print the result of each request."""
+    (socket,), central = lab.central_sockets(), lab.node("c1")
+    agent, declared = central.daemon("agent").pid, Client([socket]).get("/v1/objects")["revision"]
+    rows = {table: ovenbird_rows(central, table, *columns) for table, columns in _ROWS.items()}
+    with _probing(socket) as longest_s, ThreadPoolExecutor(READERS) as readers:
+        for case in (each for each in cases(site, rows) if only in str(each)):
+            for count in (1, READERS) if case.method == "GET" and case.label != "first" else (1,):
+                began_s, cpu_s, longest_s.value = time.monotonic(), process_counters(agent)[0], 0.0
+                errors = list(readers.map(_send, [socket] * count, [case] * count, [declared] * count))
+                took_s, cpu_s = time.monotonic() - began_s, process_counters(agent)[0] - cpu_s
+                Client([socket]).get("/health/live", timeout_s=READY_S)  # the probe's last wait has ended too
+                results = {"name": f"{case}, site {name}", "readers": count, "ms": round(1000 * took_s)}
+                results |= {"agent_cpu_ms": round(1000 * cpu_s), "stall_ms": round(1000 * longest_s.value)}
+                unexpected = [error for error in errors if bool(error) != case.is_refused]
+                results |= {"unexpected": len(unexpected)} | ({"error": unexpected[0]} if unexpected else {})
+                print_line(results, Goal("stall_ms", "<=", 200), Goal("unexpected", "<=", 0))
+            if case.method != "GET" and not (case.body or {}).get("dry_run") and not case.is_refused:
+                await_rest(lab)
+
+
+def main() -> None:
+    """Measure each site in a lab of its own."""
+    exit_on_sigterm()
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("--sites", nargs="+", choices=("one", "reference"), default=["one", "reference"])
+    parser.add_argument("--only", default="", help="only the requests whose name contains this")
+    options, name = parser.parse_args(), f"routes{os.getpid()}"
+    for site in options.sites:
+        try:
+            lab = Lab.create(from_yaml(DEDICATED.lab_file(SITES[site]), name=name))
+            declare(lab, SITES[site])
+            await_rest(lab)
+            measure(lab, SITES[site], site, options.only)
+        finally:
+            remove(name)
+
+
+if __name__ == "__main__":
+    main()
