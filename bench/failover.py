@@ -1,12 +1,13 @@
 """Benchmark: the outage when the gateway that has all routers of a site fails or is drained.
 
     ours  With the agents and the controller.
-    peer  Stock OVN: the same lab with the agents stopped. Both have BFD at 200 ms x 3. It has no drain, and does not
-          fail over when an uplink is lost.
+    peer  Stock OVN: the same lab with the agents stopped. Both have BFD at 200 ms x 3. It has no drain, and fails
+          over only after a power loss.
 
 The outage is the longest gap in the pings from and to workloads behind a sample of the routers. The events take turns.
+The pauses of a switch are no fault of the gateway, and must cost no more than with stock OVN.
 
-    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts dedicated|three...] [--runs N] [--unprepared]
+    .venv/bin/python -m bench.failover [--sites NAME...] [--hosts NAME...] [--events NAME...] [--runs N] [--unprepared]
 
 It needs root, and prints one JSON line for each site, layout and event, in milliseconds.
 `bench.sites` describes the sites.
@@ -19,7 +20,9 @@ import statistics
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import partial
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.line import Goal, print_line
@@ -29,17 +32,20 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.gateways.takeover.standby import PREPARED
+from ovenbird.model.cluster import Role
 from ovenbird.process.procfs import main_ticks
+from ovenbird_lab.drill.guarantees.ordinary.events import external_pause, underlay_pause
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.drill.run.baseline import Baseline
-from ovenbird_lab.lab.faults import LinkDown, heal
+from ovenbird_lab.lab.faults import FlowsLost, LinkDown, NextHopCut, Partition, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import from_yaml
 
 READY_S = 300.0
+PAUSE_S = 2.0
 AFTERMATH_S = 8
 """How long traffic is watched after it has resumed, because a later recompute may interrupt it again."""
 TIMERS = """
@@ -183,12 +189,39 @@ class Event:
     after: Callable[[Lab, str], object] = lambda _lab, _gateway: None
 
 
+def _cut_from_hosts(lab: Lab, gateway: str) -> None:
+    computes = tuple(node.name for node in lab.spec.nodes if Role.COMPUTE in node.roles and node.name != gateway)
+    Partition(lab=lab, nodes=(gateway,), peers=computes, direction="out", plane="data").inject()
+
+
+def _pause(switch: Callable[[Lab], AbstractContextManager[None]], lab: Lab, _gateway: str) -> None:
+    with switch(lab):
+        time.sleep(PAUSE_S)
+
+
+def _require_all_routers(lab: Lab, gateway: str) -> None:
+    counts = carried(lab)
+    assert counts[gateway] == sum(counts.values()), f"routers have left {gateway}: {counts}"
+
+
+def _stop_agents(lab: Lab, _gateway: str) -> None:
+    Baseline(lab, same_timers=True).begin()
+
+
+_PAUSES = {"tunnel-pause": partial(_pause, underlay_pause), "external-pause": partial(_pause, external_pause)}
 EVENTS = {
     "power": Event(),
-    "stock": Event(before=lambda lab, _gateway: Baseline(lab, same_timers=True).begin()),
+    "stock-power": Event(before=_stop_agents),
     "uplink": Event(happen=lambda lab, gateway: LinkDown(lab=lab, node=gateway, interface="eth1").inject()),
     "drain": Event(happen=drain, after=undrain),
+    "next-hop": Event(happen=lambda lab, gateway: NextHopCut(lab=lab, node=gateway).inject()),
+    "cut-from-hosts": Event(happen=_cut_from_hosts),
+    "flows": Event(happen=lambda lab, gateway: FlowsLost(lab=lab, node=gateway).inject()),
+    **{name: Event(happen=pause, after=_require_all_routers) for name, pause in _PAUSES.items()},
+    **{f"stock-{name}": Event(before=_stop_agents, happen=pause) for name, pause in _PAUSES.items()},
 }
+"""An event of stock OVN is compared with the one whose name lacks the prefix."""
+USUAL_EVENTS = ("power", "stock-power", "uplink", "drain")
 
 
 def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -> int:
@@ -216,39 +249,45 @@ def series(site: Site, layout: Layout, cases: Mapping[str, Event], runs: int, *,
     return outages
 
 
-def print_series(name: str, outages: Outages, one_router_ms: float, *, is_large: bool) -> None:
-    """Print the results of a series. `one_router_ms` is the outage of a power loss at the smallest site."""
-
-    def results(event: str) -> dict[str, object]:
-        ours = statistics.median(outages[event])
-        found = {"name": f"{event}, {name}", "unit": "ms", "ours": ours, "runs": outages[event]}
-        return {**found, "to_one_router": round(ours / one_router_ms, 2)}
-
-    peer, twice = statistics.median(outages["stock"]), Goal("to_one_router", "<=", 2)
-    ratio = round(statistics.median(outages["power"]) / peer, 2)
-    # With one router, the outage is BFD's detection time, which both have in common.
-    beside_stock = Goal("ours_to_peer", "<=", 0.33 if is_large else 1.1)
-    stock = {"peer": peer, "peer_runs": outages["stock"], "ours_to_peer": ratio}
-    print_line(results("power") | stock, beside_stock, twice)
-    print_line(results("uplink"), twice)
-    print_line(results("drain") | {"longest": max(outages["drain"])}, Goal("longest", "<=", 200))
+def print_series(name: str, outages: Outages, one_router_ms: float | None, *, is_large: bool) -> None:
+    """Print the results of a series. `one_router_ms` is the outage of a power loss at the smallest site, if known."""
+    for event, runs in outages.items():
+        if event.startswith("stock-"):
+            continue
+        ours, goals = statistics.median(runs), []
+        results: dict[str, object] = {"name": f"{event}, {name}", "unit": "ms", "ours": ours, "runs": runs}
+        if peer_runs := outages.get(f"stock-{event}"):
+            peer = statistics.median(peer_runs)
+            results |= {"peer": peer, "peer_runs": peer_runs, "ours_to_peer": round(ours / peer, 2)}
+            # With one router, the outage is BFD's detection time, which both have in common.
+            goals.append(Goal("ours_to_peer", "<=", 0.33 if is_large and event == "power" else 1.1))
+        if one_router_ms and event in ("power", "uplink"):
+            results["to_one_router"] = round(ours / one_router_ms, 2)
+            goals.append(Goal("to_one_router", "<=", 2))
+        if event == "drain":
+            results["longest"] = max(runs)
+            goals.append(Goal("longest", "<=", 200))
+        print_line(results, *goals)
 
 
 def main() -> None:
     """Measure each site in each layout."""
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--sites", nargs="*", choices=SITES.keys() - {"one"}, default=["reference", "many"])
+    parser.add_argument("--sites", nargs="+", choices=SITES, default=["one", "reference", "many"])
+    parser.add_argument("--events", nargs="+", choices=EVENTS, default=USUAL_EVENTS)
     parser.add_argument("--hosts", nargs="+", choices=LAYOUTS, default=list(LAYOUTS))
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--unprepared", action="store_true", help="turn off gateways.prepare_takeover")
     options = parser.parse_args()
+    cases = {name: EVENTS[name] for name in options.events}
     for hosts in options.hosts:
-        found = {}
-        for site in ("one", *options.sites):
-            found[site] = series(SITES[site], LAYOUTS[hosts], EVENTS, options.runs, prepares=not options.unprepared)
-            one_router_ms = statistics.median(found["one"]["power"])
-            print_series(f"site {site}, {hosts} hosts", found[site], one_router_ms, is_large=site != "one")
+        one_router_ms = None
+        for site in options.sites:
+            found = series(SITES[site], LAYOUTS[hosts], cases, options.runs, prepares=not options.unprepared)
+            if site == "one" and "power" in found:
+                one_router_ms = statistics.median(found["power"])
+            print_series(f"site {site}, {hosts} hosts", found, one_router_ms, is_large=site != "one")
 
 
 if __name__ == "__main__":

@@ -50,7 +50,11 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--unprepared", action="store_true", help="turn off gateways.prepare_takeover")
     options = parser.parse_args()
-    cases = {"full": Event(before=partial(fill_standby, options.entries)), "empty": Event(), "peer": EVENTS["stock"]}
+    cases = {
+        "full": Event(before=partial(fill_standby, options.entries)),
+        "empty": Event(),
+        "peer": EVENTS["stock-power"],
+    }
     outages = series(SITES[options.site], DEDICATED, cases, options.runs, prepares=not options.unprepared)
     full, empty, peer = map(statistics.median, outages.values())
     results = {"name": f"power, site {options.site}, {options.entries} connections", "unit": "ms", "runs": outages}

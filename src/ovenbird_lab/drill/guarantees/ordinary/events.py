@@ -30,6 +30,7 @@ from ovenbird_lab.drill.guarantees.ordinary.site import (
 )
 from ovenbird_lab.lab.faults import Fault
 from ovenbird_lab.lab.faults.resources import CpuLoad
+from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 
 Block = AbstractContextManager[object]
@@ -115,12 +116,18 @@ def _injected(fault: Fault) -> Iterator[None]:
         fault.heal()
 
 
-def _pause(site: Site, ports: str) -> Block:
-    return _on_switch(site, f'iifname "{ports}" drop')
+def external_pause(lab: Lab) -> Block:
+    """Have the external switch forward nothing."""
+    return _pause(lab, "x-*")
 
 
-def _underlay_pause(site: Site) -> Block:
-    return _pause(site, "t-*" if site.lab.spec.tunnel_network else "u-*")
+def underlay_pause(lab: Lab) -> Block:
+    """Have the switch of the tunnels forward nothing."""
+    return _pause(lab, "t-*" if lab.spec.tunnel_network else "u-*")
+
+
+def _pause(lab: Lab, ports: str) -> Block:
+    return _rules(lab.fabric, "bridge", "forward", f'iifname "{ports}" drop')
 
 
 def _policed(site: Site, direction: str, ports: Sequence[str], flood: Block) -> Block:
@@ -251,10 +258,10 @@ def _one_core(site: Site) -> Iterator[None]:
 
 _PINGS = "icmp type echo-request"
 ACTIONS: dict[str, Callable[[Site], Block]] = {
-    "underlay-pause": _underlay_pause,
-    "underlay-pause-one-core": _underlay_pause,
-    "external-pause": lambda site: _pause(site, "x-*"),
-    "external-pause-one-core": lambda site: _pause(site, "x-*"),
+    "underlay-pause": lambda site: underlay_pause(site.lab),
+    "underlay-pause-one-core": lambda site: underlay_pause(site.lab),
+    "external-pause": lambda site: external_pause(site.lab),
+    "external-pause-one-core": lambda site: external_pause(site.lab),
     "management-pause": lambda site: _on_switch(site, f"iifname u-{CENTRAL} drop", f"oifname u-{CENTRAL} drop"),
     "switch-forgets": lambda site: _between(
         site.lab.fabric,
