@@ -119,6 +119,10 @@ def undrain(lab: Lab, gateway: str) -> None:
     Client(lab.central_sockets()).post("/v1/gateways/undrain", {"node": gateway})
 
 
+def _cut_uplink(lab: Lab, gateway: str) -> None:
+    LinkDown(lab=lab, node=gateway, interface="eth1").inject()
+
+
 def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
     """Have all routers on one gateway of a healthy lab, and return it."""
     heal(lab)
@@ -127,10 +131,10 @@ def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
     counts = carried(lab)
     busiest = max(_may_fail(layout), key=counts.__getitem__)
     if counts[busiest] < sum(counts.values()):
-        for other in counts.keys() - {busiest}:
-            drain(lab, other)
-        for other in counts.keys() - {busiest}:
-            undrain(lab, other)
+        for other in counts.keys() - {busiest}:  # drains would take minutes
+            _cut_uplink(lab, other)
+        eventually_sync(lambda: carried(lab)[busiest] == sum(counts.values()), within_s=READY_S, every_s=1)
+        heal(lab)
         wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
     return busiest
 
@@ -212,7 +216,7 @@ _PAUSES = {"tunnel-pause": partial(_pause, underlay_pause), "external-pause": pa
 EVENTS = {
     "power": Event(),
     "stock-power": Event(before=_stop_agents),
-    "uplink": Event(happen=lambda lab, gateway: LinkDown(lab=lab, node=gateway, interface="eth1").inject()),
+    "uplink": Event(happen=_cut_uplink),
     "drain": Event(happen=drain, after=undrain),
     "next-hop": Event(happen=lambda lab, gateway: NextHopCut(lab=lab, node=gateway).inject()),
     "cut-from-hosts": Event(happen=_cut_from_hosts),

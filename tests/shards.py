@@ -111,7 +111,7 @@ _GATEWAYS = _files(
     "gateways/replication databases/outage workloads/first_packet gateways/foreign_routers gateways/four"
     " gateways/pair workloads/load_balancers workloads/internal_load_balancers gateways/bgp status/status",
 )
-_TAKEOVER = _files("lab", "gateways/takeover")
+_TAKEOVER = _files("lab", "gateways/takeover gateways/takeover_of_three")
 _FORWARDING = _files("lab/cluster", "gateways/gateway_forwarding")
 _MEMBERSHIP = _files("lab", "hosts/join")
 _SCALE = _files("lab", "hosts/many hosts/uninvolved")

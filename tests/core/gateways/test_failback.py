@@ -20,7 +20,7 @@ from ovenbird.plan.gateways.order.priorities import (
 )
 from ovenbird.plan.gateways.order.rebalance import Assignment, Move, rebalance
 from ovenbird.plan.gateways.order.requests import drain_moves, rebalancing, single_move, undrain_moves
-from ovenbird.plan.gateways.values import Cause, Failback, Gateways, RouterState
+from ovenbird.plan.gateways.values import Cause, Failback, Fault, Gateways, RouterState
 
 LOST_S = 300.0
 
@@ -114,6 +114,12 @@ def test_unhealthy_gateway_is_treated_as_drained_unless_there_is_no_replacement(
     assert decide(R1, LONG_AGO, nobody, 1.0).order[0] == "g1"
     everybody = replace(ALL_HEALTHY, avoided=frozenset(NAMES))
     assert decide(R1, LONG_AGO, everybody, 1.0).order == NAMES
+
+
+@pytest.mark.parametrize(("fault", "first"), [(Fault.CUT_OFF, "g2"), (Fault.HEAVY_LOSS, "g3")])
+def test_router_that_is_down_goes_to_its_first_standby_and_not_to_its_preferred_gateway(fault, first):
+    away = replace(R1, preferred="g3", failback=Failback.MANUAL, faults={"g1": fault})
+    assert decide(away, LONG_AGO, replace(ALL_HEALTHY, avoided=frozenset({"g1"})), 1.0).order[0] == first
 
 
 def test_move_request_changes_the_first_and_the_preferred_gateway():

@@ -1,10 +1,10 @@
 """A standby forwards before its ovn-controller has computed anything, and never with flows that are outdated."""
 
-import contextlib
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.cluster.site import Site, ping
+from tests.lab.gateways.takeover_site import BALANCER, DELETED, LAB_FILE, during, forwards, move_to, prepare
 from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours, northd_paused, own_flows
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology, await_healthy
@@ -12,47 +12,11 @@ from tests.waiting import eventually_sync, stays_true
 
 from ovenbird.host.gateways.takeover.messages import LIFETIME_S
 from ovenbird.host.gateways.takeover.standby import COMMITTED, POLL_S, PREPARED, SECOND_COPY_S
-from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, Partition, PowerOff, Stop, heal
+from ovenbird_lab.lab.faults import Kill, LinkDown, Partition, PowerOff, Stop, heal
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
-LAB_FILE = """
-gateways: {hold_down_s: 1, longest_hold_down_s: 1}
-nodes:
-  - {name: c1, roles: [central]}
-  - {name: g1, roles: [gateway]}
-  - {name: g2, roles: [gateway, compute]}
-  - {name: n1, roles: [compute]}
-"""
-FLOATING, DELETED, BALANCER = "172.16.0.11", "172.16.0.12", "172.16.0.13"
-DECLARED = f"""
-- {{kind: ExternalNetwork, name: ext, spec: {{physnet: ext, cidr: 172.16.0.0/24, gateway: {OUTSIDE}}}}}
-- {{kind: Router, name: r, spec: {{external: {{network: ext}}, gateways: {{failback: manual}}}}}}
-- {{kind: Network, name: net, spec: {{cidr: 192.168.201.0/24, router: r}}}}
-- {{kind: Port, name: client, spec: {{network: net}}}}
-- {{kind: Port, name: server, spec: {{network: net}}}}
-- {{kind: Port, name: local, spec: {{network: net}}}}
-- {{kind: FloatingIP, name: server, spec: {{network: ext, port: server, address: {FLOATING}}}}}
-- kind: LoadBalancer
-  name: web
-  spec: {{network: ext, address: {BALANCER}, ports: [{{port: 80, targets: [{{port: client}}]}}]}}
-"""
-HOSTS = {"client": "n1", "server": "n1", "local": "g2"}
-
-
-def prepare(lab: Lab) -> None:
-    site = Site(lab)
-    site.apply(DECLARED)
-    for port, host in HOSTS.items():
-        assert site.cli("port", "attach", port, "--node", host, "--static", "--wait").status == 0
-
-
 pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE, prepare=prepare))]
-
-
-def forwards(site: Site) -> bool:
-    senders = (site.lab.node(HOSTS[port]).workload(port) for port in ("client", "local"))
-    return all(ping(sender, OUTSIDE) for sender in senders) and ping(site.outside, FLOATING)
 
 
 def await_prepared(standby: Node, ports: int = 1, *, since: int = 0) -> None:
@@ -61,11 +25,6 @@ def await_prepared(standby: Node, ports: int = 1, *, since: int = 0) -> None:
         return [(each["ports"], each["pending"]) for each in last] == [(ports, 1 - ports)]
 
     eventually_sync(is_prepared, within_s=10)
-
-
-def move_to(site: Site, gateway: str) -> None:
-    """It is refused while the gateway's hold-down after the previous test lasts."""
-    eventually_sync(lambda: site.cli("gateway", "move", "r", "--to", gateway, "--wait").status == 0, within_s=10)
 
 
 @pytest.fixture
@@ -81,15 +40,6 @@ def site(shared_lab: Lab) -> Iterator[Site]:
     heal(site.lab)
     site.lab.up()
     eventually_sync(lambda: has_nothing_of_ours(standby), within_s=10)
-
-
-@contextlib.contextmanager
-def during(fault: Fault) -> Iterator[None]:
-    fault.inject()
-    try:
-        yield
-    finally:
-        fault.heal()
 
 
 @pytest.mark.parametrize("fault", [pytest.param("power", marks=pytest.mark.ci), "uplink"])

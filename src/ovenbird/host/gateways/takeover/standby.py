@@ -52,7 +52,6 @@ class _Origin:
     """What the bundles of one request have in common."""
 
     source: str
-    """The active gateway."""
     controller: daemon.Running | None
     """The local ovn-controller, whose numbers of zones and meters they have."""
     lasts_s: float
@@ -67,6 +66,8 @@ class _Bundle:
     digest: str
     content: Content
     origin: _Origin
+    active: str
+    """The gateway that last had the port, which may be another than the one that has given the flows."""
     renew_s: float
     due_s: float | None = None
     committed_s: float | None = None
@@ -174,9 +175,10 @@ class Standby:
             known = self._catalog.ports[port]
             if not self._is_active(known):
                 bundle.due_s = None
+                bundle.active = source_for(self._name, known.gateways, self._sessions) or bundle.active
             elif bundle.due_s is None:
                 bundle.due_s = now_s + delay_s(self._name, known.gateways, bfd)
-            elif now_s >= bundle.due_s and may_serve and bundle.origin.source in failed:
+            elif now_s >= bundle.due_s and may_serve and bundle.active in failed:
                 bundle.committed_s = now_s
                 bridge.apply([bundle.content.expiry])
                 replies.append(bridge.commit(bundle.number))
@@ -251,7 +253,9 @@ class Standby:
             self._refuse(port, str(error))
             return
         renew_s = time.monotonic() + (origin.lasts_s if port.port in self._bundles else SECOND_COPY_S)
-        bundle = _Bundle(number=number, digest=port.digest, content=content, origin=origin, renew_s=renew_s)
+        bundle = _Bundle(
+            number=number, digest=port.digest, content=content, origin=origin, active=origin.source, renew_s=renew_s
+        )
         try:
             if problem := await bridge.load(bundle.number, messages):
                 self._refuse(port, problem)

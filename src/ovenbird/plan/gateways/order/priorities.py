@@ -248,7 +248,7 @@ def _choose_first(
         return router.trial, Cause.TRIAL
     if last_resort := _last_resort(router, gateways):
         return last_resort
-    if (unwanted := _unwanted(router, gateways)) and (replacement := _replacement(router, gateways)):
+    if (unwanted := _unwanted(router, gateways)) and (replacement := _replacement(router, unwanted, gateways)):
         return replacement, _leave_cause(unwanted, gateways)
     if _is_failback_due(router, memory, gateways, now_s):
         return router.preferred, Cause.FAILBACK
@@ -333,11 +333,14 @@ def _unwanted(router: RouterState, gateways: Gateways) -> str | None:
     return router.active if leader in gateways.dead and router.active in gateways.drained_or_avoided else None
 
 
-def _replacement(router: RouterState, gateways: Gateways) -> str | None:
+def _replacement(router: RouterState, unwanted: str, gateways: Gateways) -> str | None:
     """Return a healthy replacement for the first gateway, if there is one."""
     # Prefer the active gateway, so that traffic that has already moved does not move again, unless it would anyway.
     preempting = router.preferred if router.failback is Failback.PREEMPT else None
-    for candidate in (preempting, router.active, router.preferred, *router.order, *sorted(router.eligible)):
+    # Only the first standby has the router's connections and flows ready. A planned failback can follow later.
+    is_down = not router.pinned and _fault(router, unwanted, gateways) >= Fault.NO_TRAFFIC
+    others = (*router.order, router.preferred) if is_down else (router.preferred, *router.order)
+    for candidate in (preempting, router.active, *others, *sorted(router.eligible)):
         if candidate is not None and _may_take_over(router, candidate, gateways):
             return candidate
     return None
