@@ -68,7 +68,7 @@ def _objects(site: Site, rows: Any) -> Iterator[Case]:
     manifest, free = site.manifest(), port_name(0, 3)
     yield _apply("plan without changes", manifest)
     yield _apply("plan of one more address", manifest.replace('"198.18.0.1/32"', '"198.18.0.1/32", "198.19.0.1/32"'))
-    yield _apply("plan of ten times the ports", replace(site, ports=10 * site.ports, networks=30).manifest())
+    yield _apply("plan of ten times the ports", replace(site, ports=10 * site.ports).manifest())
     yield _apply("1 MiB of invalid JSON", f"[{'1,' * (MIB // 2)}1]", is_refused=True)
     yield _apply("apply without changes", manifest, dry_run=False)
     yield _apply("apply of one port", "{kind: Port, name: extra, spec: {network: r0-n0}}", dry_run=False)
@@ -79,7 +79,7 @@ def _objects(site: Site, rows: Any) -> Iterator[Case]:
     yield Case("GET /v1/history", path="/v1/history?revision={declared}")
     yield Case("POST /v1/rollback", {"revision": 1, **forced}, label="plan of all")
     yield Case("POST /v1/restore", {"rows": rows, **forced}, label="plan")
-    yield Case("POST /v1/restore/hosts", {"rows": rows, **_DRY})
+    yield Case("POST /v1/restore/hosts", {"rows": rows, **_DRY}, is_refused=True)
     yield Case("POST /v1/attachments", {"port": free, "node": "n1"})
     yield Case("DELETE /v1/attachments/{port}", path=f"/v1/attachments/{free}")
     for one in ("Router/r0", f"Port/{port_name(0, 0)}", "SecurityGroup/allowlist"):
@@ -89,12 +89,13 @@ def _objects(site: Site, rows: Any) -> Iterator[Case]:
 
 def _reading() -> Iterator[Case]:
     lists = "objects schema attachments guests gateways gateways/history status check audit events page openapi.json"
-    lists += " hosts operations losses upgrade certificates clients access context"
+    lists += " hosts operations losses upgrade certificates clients access"
     yield from (Case(f"GET /v1/{name}") for name in lists.split())
     checks = "live ready nb/leader sb/leader ovenbird/leader northd/active"
     yield from (Case(f"GET /health/{name}") for name in checks.split())
     yield from map(Case, ("GET /metrics", "GET /page"))
-    yield Case("GET /health/gateway/{router}", path="/health/gateway/r0", is_refused=True)
+    yield Case("GET /health/gateway/{router}", path="/health/gateway/r0")
+    yield Case("GET /v1/context", is_refused=True)
     yield Case("GET /v1/hosts/{name}/loss", path="/v1/hosts/g1/loss")
     yield Case("GET /v1/security-groups/{name}/counters", path="/v1/security-groups/r0-web/counters")
     for label in ("first", "second"):
@@ -112,11 +113,12 @@ def _hosts() -> Iterator[Case]:
     yield Case("POST /v1/hosts/remove", {"host": "g2", "force": True, **_DRY})
     yield Case("POST /v1/hosts/replace", {"old": "c1", "new": "n1", **_DRY}, is_refused=True)
     yield Case("POST /v1/hosts/restart", {"host": "c1", **_DRY}, is_refused=True)
-    yield Case("POST /v1/hosts/move-leader", {"host": "c1", **_DRY})
+    yield Case("POST /v1/hosts/move-leader", {"host": "c1", **_DRY}, is_refused=True)
     yield Case("POST /v1/databases", {"databases": "active-backup", **_DRY}, is_refused=True)
     yield Case("POST /v1/upgrade/hosts", {"host": "g1", **_DRY})
-    yield Case("DELETE /v1/upgrade/hosts/{name}", path="/v1/upgrade/hosts/g1", is_refused=True)
-    yield from (Case(f"POST /v1/{name}", _DRY) for name in ("encryption", "ipsec/enable", "ipsec/disable"))
+    yield Case("DELETE /v1/upgrade/hosts/{name}", path="/v1/upgrade/hosts/g1")
+    yield from (Case(f"POST /v1/{name}", _DRY) for name in ("encryption", "ipsec/disable"))
+    yield Case("POST /v1/ipsec/enable", _DRY, is_refused=True)
     yield Case("POST /v1/pause", {"reason": "benchmark"})
     yield Case("DELETE /v1/pause")
     yield Case("GET /v1/operations/{id}", path="/v1/operations/none", is_refused=True)

@@ -32,7 +32,7 @@ from ovenbird_lab.lab.spec import from_yaml
 
 READERS = 50
 PROBE_S = 0.01
-_ROWS = {"Object": ("kind", "name", "spec", "assigned", "revision"), "Attachment": ("port", "node", "spec")}
+_ROWS = {"Object": ("kind", "name", "spec", "assigned", "revision"), "Attachment": ("port", "node", "spec", "status")}
 
 
 def _probe(socket: Path, longest_s: Synchronized[float]) -> None:
@@ -63,7 +63,7 @@ def _send(socket: Path, case: Case, declared: int) -> str:
     try:
         Client([socket]).request(case.method, case.target.format(declared=declared), case.body, timeout_s=READY_S)
     except OvenbirdError as error:
-        return str(error)
+        return "" if case.route == "GET /page" and "HTTP 200" in str(error) else str(error)  # the client reads no HTML
     return ""
 
 

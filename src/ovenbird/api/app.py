@@ -287,7 +287,7 @@ class Api:
 
     async def schema(self, request: Request) -> ManifestSchema:
         """Return the JSON Schema of manifests."""
-        return cast("ManifestSchema", json_schema())
+        return cast("ManifestSchema", await in_background(json_schema))
 
 
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:

@@ -149,7 +149,7 @@ def access_calls(service: ControllerService) -> list[Call]:
         Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S),
         Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST"),
         Call("/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
-        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S),
+        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S, is_personal=True),
     ]
 
 

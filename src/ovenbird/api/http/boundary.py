@@ -99,6 +99,11 @@ class JsonResponse[R: "Reply | DataclassInstance"](Response):
         super().__init__(json_text(data).encode("utf-8", "backslashreplace"), status_code=status)
 
 
+def as_response(result: Result) -> Response:
+    """Return what a handler has returned as a response."""
+    return result if isinstance(result, Response) else JsonResponse(result)
+
+
 def health_response(is_ok: bool, reason: str) -> JsonResponse[HealthCheck]:
     """Return the response to a health check."""
     return JsonResponse({"ok": is_ok, "reason": reason}, 200 if is_ok else 503)
@@ -134,8 +139,7 @@ def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
     async def guarded(request: Request) -> Response:
         try:
             async with asyncio.timeout(timeout_s):
-                found = await handler(request)
-                return found if isinstance(found, Response) else JsonResponse(found)
+                return as_response(await handler(request))
         except OvenbirdError as error:
             if isinstance(error, Refused):
                 setattr(request.state, REFUSED, error)

@@ -29,6 +29,7 @@ from ovenbird.api.http.boundary import (
     read_body,
 )
 from ovenbird.api.http.replies import Body, Query
+from ovenbird.api.http.shared_reads import shared
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean, explain_one, field_text, fields_at
 from ovenbird.process.background import in_background
@@ -129,6 +130,8 @@ class Call(Route):
     annotations are the models. Its return annotation is the response that OpenAPI publishes:
     a reply, a union of replies, `JsonResponse[REPLY]` or `Annotated[Response, MEDIA_TYPE]`. Its docstring is the
     endpoint's description in the manual. `around` wraps both validation and the handler.
+
+    Concurrent readers share the response to a GET, unless it `is_personal`. The handler then sees no user's name.
     """
 
     def __init__(
@@ -140,6 +143,7 @@ class Call(Route):
         timeout_s: float | None,
         method: str = "GET",
         around: Callable[[Handler], Handler] = lambda handler: handler,
+        is_personal: bool = False,
     ) -> None:
         models = get_type_hints(handler)
         self.body: type[Body] | None = models.get("body")
@@ -152,7 +156,10 @@ class Call(Route):
             setattr(request.state, DRY_RUN, getattr(arguments.get("body"), "dry_run", False))
             return await handler(request, **arguments)
 
-        self.respond = endpoint(around(handle), timeout_s=timeout_s)
+        responding = around(handle)
+        if method == "GET" and right in (Permission.READ, Permission.MONITOR) and timeout_s and not is_personal:
+            responding = shared(responding, timeout_s=timeout_s)
+        self.respond = endpoint(responding, timeout_s=timeout_s)
         super().__init__(path, self.respond, methods=[method])
         self.right = right
         self.is_mutating = right in (Permission.OPERATE, Permission.CENTRAL)

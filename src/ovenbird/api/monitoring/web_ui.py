@@ -4,10 +4,8 @@ The UI is read-only and shows what `status`, `gateway list`, `gateway history` a
 hosts is passed as data, never as markup. Concurrent viewers share one snapshot.
 """
 
-import asyncio
 import heapq
 import secrets
-import time
 from collections.abc import Iterable, Iterator, Mapping
 from importlib.resources import files
 from typing import Annotated, NamedTuple
@@ -39,6 +37,7 @@ from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 from ovenbird.plan.status.views.conditions import WORST_FIRST, Condition, Conditions
 from ovenbird.plan.status.views.diagram import Diagram, draw
 from ovenbird.plan.workloads.inventory import Workload
+from ovenbird.process.shared_runs import SharedRuns
 
 
 class PageItem(Reply):
@@ -200,26 +199,20 @@ class WebUi:
         self._service = service
         self._reporter = monitors.reporter
         self._events = events
-        self._lock = asyncio.Lock()
-        self._cached: tuple[float, Page] | None = None
+        self._pages = SharedRuns(self._build)
 
     async def page(self, _request: Request) -> Annotated[Response, "text/html"]:
         """Return the HTML of the web UI, which `ovenbird ui` forwards to the browser."""
-        shown = await self._current()
+        shown = await self._pages.recent_result(CACHE_S)
         return _with_cut_off_header(html(shown), shown)
 
     async def data(self, _request: Request) -> JsonResponse[Page]:
         """Return the data of the web UI. Its format may change in any version."""
-        shown = await self._current()
+        shown = await self._pages.recent_result(CACHE_S)
         return _with_cut_off_header(JsonResponse(shown), shown)
 
-    async def _current(self) -> Page:
-        async with self._lock:
-            if self._cached is None or time.monotonic() - self._cached[0] > CACHE_S:
-                self._cached = time.monotonic(), self._build(*await self._reporter.cached_status())
-            return self._cached[1]
-
-    def _build(self, snapshot: Snapshot, health: Health) -> Page:
+    async def _build(self) -> Page:
+        snapshot, health = await self._reporter.cached_status()
         service = self._service
         conditions = Conditions(snapshot, health)
         newest = self._events.since(0)[-MAX_EVENTS:]

@@ -21,8 +21,6 @@ from ovenbird.plan.status.observation import (
 from ovenbird.process.shared_runs import SharedRuns
 
 CACHE_S = 1.0
-SHARE_S = 0.5
-"""How long a reader may wait for the snapshot of other readers to end, before its own begins."""
 
 
 class StatusReporter:
@@ -32,12 +30,14 @@ class StatusReporter:
         self._service = service
         self.layout = layout
         self.observer = Observer(service, layout)
-        self._statuses = SharedRuns(self._evaluate, max_delay_s=SHARE_S)
-        self._reports = SharedRuns(self._report, max_delay_s=SHARE_S)
+        self._statuses = SharedRuns(self._evaluate)
 
     async def report(self) -> Status:
-        """Return the response to `GET /v1/status`. Concurrent readers share it, and must not change it."""
-        return await self._reports.result()
+        """Return the response to `GET /v1/status`."""
+        snapshot, health = await self._evaluate()
+        latest = latest_changes(self._service.store.state.gateway_changes)
+        features = feature_support(self._service.nb.capabilities)
+        return render_status(snapshot, health, self.summary(snapshot, health), latest, features)
 
     async def cached_status(self) -> tuple[Snapshot, Health]:
         """Return a status that is at most `CACHE_S` old."""
@@ -46,12 +46,6 @@ class StatusReporter:
     async def _evaluate(self) -> tuple[Snapshot, Health]:
         snapshot = await self.observer.take_snapshot()
         return snapshot, evaluate_health(snapshot)
-
-    async def _report(self) -> Status:
-        snapshot, health = await self._evaluate()
-        latest = latest_changes(self._service.store.state.gateway_changes)
-        features = feature_support(self._service.nb.capabilities)
-        return render_status(snapshot, health, self.summary(snapshot, health), latest, features)
 
     def summary(self, snapshot: Snapshot, health: Health) -> StatusSummary:
         """Return the part of the status that the web UI shows too."""
