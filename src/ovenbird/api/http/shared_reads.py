@@ -34,6 +34,6 @@ def shared(handler: Handler, *, timeout_s: float) -> Handler:
         own = SharedRuns(partial(run, request, may_change=may_change), max_delay_s=MAX_DELAY_S)
         key = request.scope["path"], request.scope["query_string"], may_change
         found = await runs.setdefault(key, own).result()
-        return Response(found.body, found.status_code, found.headers)  # the caller may add headers
+        return Response(found.body, found.status_code, found.headers, found.media_type)  # callers add headers
 
     return read
