@@ -90,7 +90,7 @@ from ovenbird.operations.workload_guards import WorkloadWarnings, guarded, repor
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
 from ovenbird.plan.objects.change import Admission
 from ovenbird.plan.objects.gateway_ports import router_of
-from ovenbird.process.background import in_background
+from ovenbird.process.background import READING, lane_of_change
 
 READ_S = 10.0
 DIAGNOSIS_S = 40.0
@@ -116,7 +116,8 @@ class Api:
     async def apply(self, request: Request, body: Apply) -> JsonResponse[Outcome]:
         """Create or update the objects in manifests, all in one transaction."""
         dry_run, force = body.dry_run, body.force
-        documents = await in_background(parse_files, body.documents)
+        lane = lane_of_change(dry_run=body.dry_run)
+        documents = await lane.run(parse_files, body.documents)
         quorum_warnings = await self._members.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
@@ -134,7 +135,7 @@ class Api:
             lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
         )
         warnings = (*outcome.warnings, *quorum_warnings, *workloads.found())
-        return await in_background(outcome_response, replace(outcome, warnings=warnings))
+        return await lane.run(outcome_response, replace(outcome, warnings=warnings))
 
     async def restore(self, request: Request, body: Restore) -> JsonResponse[Outcome]:
         """Restore objects and attachments from the rows of the Ovenbird database in a backup.
@@ -143,21 +144,23 @@ class Api:
         in a dry run too: see `ovenbird docs backup#backups-of-another-cluster`. It never writes the rows of other
         systems: see `ovenbird docs backup#rows-of-other-systems`.
         """
-        backup_state = await in_background(state_from_rows, dict(body.rows))
+        lane = lane_of_change(dry_run=body.dry_run)
+        backup_state = await lane.run(state_from_rows, dict(body.rows))
         await self._store.ready(READ_S)
         origin = {"cluster": body.cluster, "cluster_uuid": body.cluster_uuid}
         outcome = await restore(
             self._service, backup_state, dict(body.southbound), **origin, dry_run=body.dry_run, force=body.force
         )
-        return await in_background(outcome_response, outcome)
+        return await lane.run(outcome_response, outcome)
 
     async def delete(self, request: Request, body: Delete) -> JsonResponse[Outcome]:
         """Delete objects. The request has either `objects` or `documents`."""
-        documents = await in_background(parse_files, body.documents)
+        lane = lane_of_change(dry_run=body.dry_run)
+        documents = await lane.run(parse_files, body.documents)
         keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
         delete = partial(self._store.delete, keys, dry_run=body.dry_run, detach=body.detach)
         outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
-        return await in_background(outcome_response, outcome)
+        return await lane.run(outcome_response, outcome)
 
     async def objects(self, request: Request, query: ObjectFilter) -> JsonResponse[Objects]:
         """List the declared objects."""
@@ -287,7 +290,7 @@ class Api:
 
     async def schema(self, request: Request) -> ManifestSchema:
         """Return the JSON Schema of manifests."""
-        return cast("ManifestSchema", await in_background(json_schema))
+        return cast("ManifestSchema", await READING.run(json_schema))
 
 
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
@@ -350,7 +353,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
 
     async def openapi(_: Request) -> OpenApiDocument:
         """Return the OpenAPI document."""
-        return await in_background(openapi_document, [*calls, *network_only_calls(service, layout)])
+        return await READING.run(openapi_document, [*calls, *network_only_calls(service, layout)])
 
     calls.append(get("/v1/openapi.json", openapi))
     return calls

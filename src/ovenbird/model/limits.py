@@ -5,8 +5,10 @@ from ovenbird.model.errors import UserError
 MIB = 1024 * 1024
 MAX_MANIFEST_BYTES = 32 * MIB
 """All files of one change. Manifests for 100,000 ports take about 10 MB."""
+MAX_BODY_BYTES = 32 * MIB
+"""A request without manifests."""
 MAX_REQUEST_BYTES = 2 * MAX_MANIFEST_BYTES + MIB
-"""JSON needs two bytes for each line break and quotation mark of a manifest."""
+"""A request with manifests. JSON needs two bytes for each of their line breaks and quotation marks."""
 
 
 def too_large_manifests() -> UserError:

@@ -8,7 +8,7 @@ import pytest
 
 from ovenbird.model.objects.kinds import ExternalNetwork
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement, Ingress, Owner
-from ovenbird.plan.gateway_host.probes.ip import EXTRA_ROUND_S, IpProber, Subject, latest_sources
+from ovenbird.plan.gateway_host.probes.ip import EXTRA_ROUND_S, REPLY_S, IpProber, Subject, latest_sources
 from ovenbird.plan.gateway_host.probes.ip_targets import ip_targets, sources_of
 from ovenbird.plan.gateway_host.probes.messages import IpNews
 
@@ -246,7 +246,8 @@ def test_early_silence_is_withdrawn_when_the_other_gateway_loses_its_replies_too
     gateway = HurriedGateway()
     gateway.run(3)
     assert gateway.run(1.2, delay_s=math.inf).is_silent
-    assert not gateway.run(0.6, news=IpNews(), delay_s=math.inf).is_silent
+    assert not gateway.prober.is_blocked, "no gateway yields for it"
+    assert not gateway.run(EXTRA_ROUND_S / 2, news=IpNews(), delay_s=math.inf).is_silent
     assert gateway.run(2, news=IpNews(), delay_s=math.inf).is_silent
 
 
@@ -263,3 +264,21 @@ def test_slow_target_gets_no_extra_rounds():
     assert gateway.run(2, delay_s=0.3).is_working
     assert gateway.run(3, delay_s=0.3).is_working
     assert len(gateway.sent) <= 6
+
+
+def test_missed_round_is_reported_at_once_because_another_gateway_may_rely_on_the_replies():
+    gateway = HurriedGateway()
+    gateway.run(3, news=IpNews())
+    gateway.round_s = gateway.now_s
+    assert not gateway.run(REPLY_S + 2 * EXTRA_ROUND_S, news=IpNews(), delay_s=math.inf).is_working
+
+
+def test_occasional_reply_starts_no_further_extra_rounds():
+    gateway = HurriedGateway()
+    gateway.run(3)
+    sent = []
+    for _ in range(4):
+        gateway.run(0.5)
+        gateway.run(1.5, delay_s=math.inf)
+        sent.append(len(gateway.sent))
+    assert sent[0] > 3 * 4 >= sent[-1]

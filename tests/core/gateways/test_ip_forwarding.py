@@ -57,7 +57,7 @@ def test_routers_leave_sooner_if_another_gateway_gets_replies(seed):
 
 @seeded
 @pytest.mark.parametrize("has_databases", [True, False])
-@pytest.mark.parametrize("pause_s", [1, 2, 3])
+@pytest.mark.parametrize("pause_s", [1, 1.3, 2, 3])
 def test_short_silence_that_all_gateways_share_moves_nothing(seed, pause_s, has_databases):
     site = started(seed, SPREAD)
     rest = Faults(is_idle=True, no_centrals=not has_databases)

@@ -4,6 +4,7 @@ Hosts inject the probes on behalf of their workloads (`host.workloads.connectivi
 traced with ovn-trace. One that a security group rule blocks does not count as a failure.
 """
 
+import asyncio
 import time
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
@@ -42,6 +43,7 @@ from ovenbird.plan.trace.path import TraceResult
 from ovenbird.plan.workloads.inventory import State
 from ovenbird.process.waiting import async_attempts
 
+TRACE_S = 30.0
 READY_S = 4.0
 ATTACH_S, ATTACH_POLL_S = 5.0, 0.25
 RESPONSE_TIMEOUT_S = 10.0
@@ -183,7 +185,12 @@ class Connectivity:
     async def _trace(self, ping: Ping, answer: ProbeResult) -> list[Crossing]:
         """Add the result of ovn-trace to a probe's result. Return the tunnels that could be the cause instead."""
         try:
-            traced = await self._tracer.follow(ping.source, ping.target, ping.flow.protocol)
+            async with asyncio.timeout(TRACE_S):
+                traced = await self._tracer.follow(ping.source, ping.target, ping.flow.protocol)
+        except TimeoutError:
+            message, hint = f"ovn-trace did not finish within {TRACE_S:g} s", "`ovenbird trace` waits for longer"
+            answer["why"] = {"rule": "tracer_slow", "message": message, "hint": hint}
+            return []
         except OvenbirdError as error:
             answer["why"] = {"rule": error.code, "message": error.message, "hint": error.hint}
             return []

@@ -46,14 +46,13 @@ class TraceProxy:
             await asyncio.gather(*sessions, return_exceptions=True)
 
     async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
-        with closing(client):
-            with suppress(OSError):  # ovn-trace reports a closed connection
-                replies, server = await open_streams(parse_remote(self._remote), self._tls)
-                with closing(server):
-                    await first_of(self._forward(requests, server), self._forward(replies, client))
+        with closing(client), suppress(OSError):  # ovn-trace reports a closed connection
+            replies, server = await open_streams(parse_remote(self._remote), self._tls)
+            with closing(server), suppress(OSError):
+                await first_of(self._forward(requests, server), self._forward(replies, client))
             self.outdated.set()
-            if self.is_loaded:  # a trace may be running
-                await asyncio.Event().wait()
+            # SB drops an ovn-trace that is slow to build its tables, but that one can still serve the waiting trace.
+            await asyncio.Event().wait()
 
     async def _forward(self, source: asyncio.StreamReader, destination: asyncio.StreamWriter) -> None:
         rest = b""

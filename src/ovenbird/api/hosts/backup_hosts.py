@@ -21,7 +21,7 @@ from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Host
 from ovenbird.operations.declared_hosts import declared_cluster
 from ovenbird.plan.backups.hosts import inherited_settings
-from ovenbird.process.background import in_background
+from ovenbird.process.background import lane_of_change
 
 READY_S = 20.0
 CALL_S = 60.0
@@ -37,7 +37,7 @@ def restore_hosts_calls(service: ControllerService) -> list[Call]:
         Hosts that are declared get the backup's settings that they lack, and the cluster gets `manage_foreign_routers`.
         A cluster that already has networks refuses the request with the code `has_networks`.
         """
-        backup = await in_background(state_from_rows, dict(body.rows))
+        backup = await lane_of_change(dry_run=body.dry_run).run(state_from_rows, dict(body.rows))
         await store.ready(READY_S)
         _require_new_cluster(service)
         declared = store.inventory.of_kind("Host")

@@ -32,7 +32,7 @@ from ovenbird.api.http.replies import Body, Query
 from ovenbird.api.http.shared_reads import shared
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import did_you_mean, explain_one, field_text, fields_at
-from ovenbird.process.background import in_background
+from ovenbird.process.background import CHANGING
 
 MAX_PROBLEMS = 50
 MAX_TEXT = 200
@@ -46,7 +46,7 @@ async def validated(request: Request, body: type[Body] | None, query: type[Query
     if body is not None or request.method not in ("GET", "HEAD"):  # a DELETE must not ignore {"dry_run": true}
         raw = await read_body(request, body.max_bytes if body else MAX_UNUSED_BODY_BYTES)
     if len(raw) > LARGE_BODY_BYTES:
-        return await in_background(_validate, request, raw, body, query)
+        return await CHANGING.run(_validate, request, raw, body, query)
     return _validate(request, raw, body, query)
 
 

@@ -4,7 +4,7 @@ from typing import Annotated, ClassVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ovenbird.model.limits import MAX_REQUEST_BYTES
+from ovenbird.model.limits import MAX_BODY_BYTES
 from ovenbird.model.replies import Reply
 
 DryRun = Annotated[bool, Field(description="Run the checks and report the outcome, but change nothing.")]
@@ -17,7 +17,7 @@ class Body(BaseModel):
     model_config = ConfigDict(
         frozen=True, extra="forbid", strict=True, allow_inf_nan=False, use_attribute_docstrings=True, defer_build=True
     )
-    max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
+    max_bytes: ClassVar[int] = MAX_BODY_BYTES
 
 
 class Query(BaseModel):

@@ -8,7 +8,7 @@ from ovenbird.api.objects.objects import may_see_passwords, object_json, of_kind
 from ovenbird.api.objects.schemas import Objects
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.objects.kinds import Declared
-from ovenbird.process.background import in_background
+from ovenbird.process.background import READING
 
 
 class ObjectLists:
@@ -26,7 +26,7 @@ class ObjectLists:
             self._version, self._lists = version, {}
         if (key := (kinds, may_see_passwords())) not in self._lists:
             found = [list(of_kind(self._service, kind).values()) for kind in kinds]
-            self._lists[key] = asyncio.create_task(in_background(_render, state.revision, found))
+            self._lists[key] = asyncio.create_task(READING.run(_render, state.revision, found))
         return await asyncio.shield(self._lists[key])
 
 

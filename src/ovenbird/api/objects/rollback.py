@@ -19,7 +19,7 @@ from ovenbird.model.errors import Problem, Refused, Unavailable, UserError
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.objects.change import Change
-from ovenbird.process.background import in_background
+from ovenbird.process.background import READING, lane_of_change
 
 READY_S = 4.0
 READ_S = 20.0
@@ -46,7 +46,7 @@ class History:
             return {"revision": 0, "changes": []}
         objects = {kind: dict(self._store.inventory.of_kind(kind)) for kind in KINDS}
         since = await self._read(query.revision - 1, f"cannot show the changes of revision {query.revision}")
-        changes = await in_background(lambda: [_change_json(each) for each in since.first_changes(objects)])
+        changes = await READING.run(lambda: [_change_json(each) for each in since.first_changes(objects)])
         return {"revision": query.revision, "changes": changes}
 
     async def rollback(self, request: Request, body: Rollback) -> RolledBack:
@@ -62,11 +62,12 @@ class History:
         return await self._roll_back(body)
 
     async def _roll_back(self, body: Rollback) -> RolledBack:
+        lane = lane_of_change(dry_run=body.dry_run)
         await self._catch_up(body.revision)
         current, failure = self._store.revision, f"cannot roll back to revision {body.revision}"
         ports = frozenset(self._store.inventory.of_kind("Port"))
         since = await self._read(body.revision, failure)
-        objects, attachments = await in_background(since.earlier_state, ports)
+        objects, attachments = await lane.run(since.earlier_state, ports)
         hosts = history.differing_hosts(objects, self._store.inventory)
         cause = f"rolled back to revision {body.revision}"
         earlier = EarlierState(objects=objects, attachments=attachments, cause=cause, based_on=current)
@@ -79,7 +80,7 @@ class History:
         message = f"differs from revision {body.revision}, but a rollback does not change Host and Cluster objects"
         hint = "see `ovenbird docs rollback#hosts-and-cluster-settings`"
         warnings = [Problem(message=message, kind=key.kind, name=key.name, hint=hint) for key in hosts]
-        found = await in_background(_outcome_json, outcome, warnings)
+        found = await lane.run(_outcome_json, outcome, warnings)
         return {**found, "from_revision": current}
 
     async def _catch_up(self, revision: int) -> None:

@@ -1,6 +1,6 @@
 """Requests and replies of declared objects, their history and their workloads."""
 
-from typing import Annotated, Any, Literal, NotRequired, Self
+from typing import Annotated, Any, ClassVar, Literal, NotRequired, Self
 
 from pydantic import Field, SkipValidation, field_validator, model_validator
 
@@ -8,6 +8,7 @@ from ovenbird.api.gateways.schemas import GatewayPort
 from ovenbird.api.http.replies import Body, DryRun, Force, Query
 from ovenbird.controller.store.problems import ObjectProblem
 from ovenbird.model.errors import Problem
+from ovenbird.model.limits import MAX_REQUEST_BYTES
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.model.replies import Reply, one_of
 from ovenbird.plan.objects.change import Action
@@ -108,6 +109,7 @@ class File(Body):
 class Apply(Body):
     """Manifests to apply in one transaction."""
 
+    max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
     documents: list[File]
     dry_run: DryRun = False
     force: Force = False
@@ -130,6 +132,7 @@ class Named(Body):
 class Delete(Body):
     """The objects to delete: either by name, or those in manifests."""
 
+    max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
     objects: list[Named] = Field(default_factory=list)
     documents: list[File] = Field(default_factory=list)
     detach: bool = False

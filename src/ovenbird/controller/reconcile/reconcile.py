@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.placement import Decided, GatewayPlacement, add_edits, placement_in_nb
+from ovenbird.controller.gateways.placement import GatewayPlacement, add_edits, placement_in_nb
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.replication import ConnectionCopy
 from ovenbird.controller.gateways.sb_priorities import copy_priorities
@@ -90,6 +90,8 @@ class Reconciler:
         self._checked_s = self._bfd_written_s = -math.inf
         self._work = Worklist()
         self._recheck = False
+        self._is_urgent = False
+        """Whether routers are down until the priorities have reached SB. It outlasts a failed write."""
         self._epoch: int | None = None
         """The epoch for which the takeover of NB has been done."""
         self._woken = asyncio.Event()
@@ -188,8 +190,9 @@ class Reconciler:
             self._step_down()  # on resume, compare everything like a new leader
             return
         await self._nb.settle(self._leadership.confirmed)
-        is_urgent = self._epoch != self._leadership.epoch and await self._take_over()
-        is_urgent |= self._place()
+        if self._epoch != self._leadership.epoch:
+            await self._take_over()
+        self._place()
         self._work.again(self._holders.follow() | self._arrivals.follow())
         self._work.again(self._unreachable.follow(self._holders.announced))
         if self._capabilities != self._nb.capabilities:  # the schema was converted, which changes the rules for DNS
@@ -197,27 +200,27 @@ class Reconciler:
             self._work.again(network.key for network in self._store.inventory.of_kind("Network").values())
         self._work.again(self.problems.due(time.monotonic()))
         await self._process_worklist()
-        if is_urgent:
+        if self._is_urgent:
             await self._nb.settle(self._leadership.confirmed)
+            self._is_urgent = False
             in_nb = placement_in_nb(self._store.inventory, self._nb.index, self._names)
             await copy_priorities(self._sb, in_nb, self._names)
         await self._planned_move.delete_leftovers()
 
-    def _place(self) -> bool:
-        """Recompute the placement of routers on gateways if it may have changed, and return whether that is urgent."""
+    def _place(self) -> None:
+        """Recompute the placement of routers on gateways if it may have changed."""
         if not self._store.synced:
-            return False  # the replica is empty until it has been read again, which must not delete the placement
+            return  # the replica is empty until it has been read again, which must not delete the placement
         is_due = time.monotonic() - self._checked_s >= min(IDLE_S, self._gateways.state.recheck_s)
-        if not (is_due or self._recheck or self._scheduler.has_new_ports):
-            return False
-        decided = self._decide_placement()
-        self._work.again(decided.changed)
-        return decided.is_urgent
+        if is_due or self._recheck or self._scheduler.has_new_ports:
+            self._work.again(self._decide_placement())
 
-    def _decide_placement(self) -> Decided:
+    def _decide_placement(self) -> frozenset[Key]:
         self._recheck = False
         self._checked_s = time.monotonic()
-        return self._scheduler.decide()
+        decided = self._scheduler.decide()
+        self._is_urgent |= decided.is_urgent
+        return decided.changed
 
     async def _process_worklist(self) -> None:
         """Process the worklist. Planned moves are done a few at a time, and the other routers wait for their turn."""
@@ -251,16 +254,13 @@ class Reconciler:
         self._held_back = frozenset()
         self._scheduler.step_down()
 
-    async def _take_over(self) -> bool:
-        """Find the work that the previous leader left undone, and return whether it is urgent.
-
-        Nothing is written to NB before that.
-        """
+    async def _take_over(self) -> None:
+        """Find the work that the previous leader left undone. Nothing is written to NB before that."""
         epoch = self._leadership.epoch
         self._work.clear()
         self._epoch = epoch
         self._scheduler.take_over(self._nb.index)
-        decided = self._decide_placement()  # the audit below finds what this changes
+        self._decide_placement()  # the audit below finds what this changes
         self._holders.take_over()
         self._arrivals.take_over()
         self._unreachable.take_over(self._holders.announced)
@@ -272,7 +272,6 @@ class Reconciler:
             self._work.suspect(differences)
         else:
             self._work.again(differences)
-        return decided.is_urgent
 
     # Writing to NB.
 

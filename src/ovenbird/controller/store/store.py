@@ -50,7 +50,7 @@ from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.operations.rbac import access_mark
 from ovenbird.plan.status.silence import Reception
-from ovenbird.process.background import in_background
+from ovenbird.process.background import lane_of_change
 from ovenbird.process.system.keys import tls_of
 
 _WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(
@@ -370,15 +370,14 @@ class Store:
 
         `admit` gathers on the loop what is needed from NB, and returns the validation.
         """
-        # A real change holds the writer's turn, so it must not wait behind the computations of readers.
-        compute = in_background if dry_run else asyncio.to_thread
+        lane = lane_of_change(dry_run=dry_run)
 
         async def validated() -> Proposal[ApplyOutcome]:
             with self.state.snapshot() as state:
-                admission = await compute(admit(state))
+                admission = await lane.run(admit(state))
                 if guard is not None:
                     guard(admission, state)
-                return await compute(propose, state, admission)
+                return await lane.run(propose, state, admission)
 
         return await self._writer.write_validated(validated, timeout_s=timeout_s, objects=objects, dry_run=dry_run)
 

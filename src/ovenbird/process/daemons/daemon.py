@@ -337,7 +337,7 @@ async def _end_monitor(spec: DaemonSpec, ended: Running) -> None:
     If its child dies while starting, a monitor takes that for the previous crash, and starts another one 10 s later.
     """
     monitor = process_of(ended.parent)
-    if monitor is None or monitor.started > ended.started or not is_monitor(spec, monitor):
+    if monitor is None or monitor.started > ended.started or not (spec.is_ovs and is_monitor(spec, monitor)):
         return
     try:
         async with asyncio.timeout(MONITOR_EXIT_S):

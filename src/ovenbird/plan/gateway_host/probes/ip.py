@@ -82,7 +82,7 @@ class _Path:
     is_blocked: bool = False
     works_elsewhere: bool = False
     is_prompt: bool = False
-    """Whether the last reply came so soon that a missing one can be noticed early."""
+    """Whether the replies come so soon and so reliably that a missing one can be noticed early."""
     is_overdue: bool = False
     pending: deque[_Round] = field(default_factory=deque)
     outcomes: deque[bool] = field(default_factory=lambda: deque(maxlen=SILENT_ROUNDS))
@@ -111,7 +111,9 @@ class _Path:
 
     @property
     def awaits_reply(self) -> bool:
-        return self.works_elsewhere and not self.is_silent and bool(self.pending) and not self.pending[-1].answered
+        """Whether its state may change before the next regular round."""
+        is_unanswered = bool(self.pending) and not self.pending[-1].answered
+        return self.is_provisional or (is_unanswered and not self.is_silent)
 
     def interrupt(self) -> None:
         """Discard the probes whose silence would prove nothing."""
@@ -122,7 +124,7 @@ class _Path:
     def forget(self) -> None:
         """Start a new measurement."""
         self.interrupt()
-        self.is_silent = self.is_provisional = self.is_blocked = False
+        self.is_silent = self.is_provisional = self.is_blocked = self.is_prompt = False
 
     def note_replies(self, numbers: Collection[int]) -> None:
         for sent in self.pending:
@@ -138,7 +140,8 @@ class _Path:
                 answered.source if answered.source in self.subject.sources else self.source
             )  # it may have left
             self.target = answered.target
-            self.has_answered, self.is_prompt, self.traffic_s = True, sent.is_prompt, -math.inf
+            self.has_answered, self.traffic_s = True, -math.inf
+            self.is_prompt = sent.is_prompt and self.is_answered
             self.is_silent = self.is_provisional = self.is_overdue = False
         elif len(self.outcomes) == SILENT_ROUNDS and not any(self.outcomes):
             self.is_silent, self.is_provisional = True, False
@@ -150,7 +153,7 @@ class _Path:
         self.works_elsewhere = works_elsewhere
         if self.is_provisional and self.is_active and not works_elsewhere:
             self.is_silent = self.is_provisional = False
-        self.is_overdue &= self.awaits_reply
+        self.is_overdue &= works_elsewhere and not self.is_silent
 
     def update_times(self, now_s: float) -> None:
         """Record when it last failed, and when other packets last arrived."""
@@ -257,18 +260,24 @@ class IpProber:
 
     @property
     def awaits_replies(self) -> bool:
-        """Whether a missing reply could start an extra round."""
-        return any(path.awaits_reply for path in self._paths.values())
+        """Whether a reply, or its absence, should be noticed before the next regular round."""
+        return any(path.is_active and path.awaits_reply for path in self._paths.values())
 
     def needs_extra_round(self, replies: Collection[int], now_s: float) -> bool:
-        """Record the replies that have arrived, and return whether one is overdue."""
-        for path in self._paths.values():
+        """Record the replies that have arrived, and return whether there is anything to judge or to repeat.
+
+        Another gateway may rely on this one's replies, so a missed round is judged at once, even if none is repeated.
+        """
+        active = [path for path in self._paths.values() if path.is_active]
+        for path in active:
             path.note_replies(replies)
             if path.pending and path.pending[-1].answered:
                 path.pending[-1].is_prompt |= now_s - path.pending[-1].sent_s < 2 * EXTRA_ROUND_S
             # While other packets arrive, the controller waits much longer anyway.
-            path.is_overdue = path.awaits_reply and path.is_prompt and path.traffic_s == -math.inf
-        return any(path.is_overdue for path in self._paths.values())
+            may_repeat = path.works_elsewhere and path.is_prompt and path.traffic_s == -math.inf
+            path.is_overdue = may_repeat and path.awaits_reply and not path.is_silent
+        has_expired = any(path.pending and now_s - path.pending[0].sent_s >= REPLY_S for path in active)
+        return has_expired or any(path.is_overdue or path.is_provisional for path in active)
 
     @property
     def watched(self) -> frozenset[str]:
@@ -280,8 +289,8 @@ class IpProber:
         """Whether no network with routers here passes IP packets, so that a failover helps or costs nothing."""
         active = {name: result for name, result in self.results.items() if result.is_active}
         working_elsewhere = {name for name, path in self._paths.items() if path.works_elsewhere}
-        # This failover copies no connections, so a mere pause in the traffic is not enough for it.
-        is_idle = {name: path.traffic_s == -math.inf for name, path in self._paths.items()}
+        # This failover copies no connections, so neither a pause in the traffic nor an early result is enough for it.
+        is_idle = {name: path.traffic_s == -math.inf and not path.is_provisional for name, path in self._paths.items()}
         blocked = [name for name, result in active.items() if result.is_blocked and is_idle.get(name)]
         is_proven = any(active[name].has_answered or name in working_elsewhere for name in blocked)
         has_alternative = blocked == list(active) or not working_elsewhere.isdisjoint(blocked)
