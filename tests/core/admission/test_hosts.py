@@ -2,7 +2,7 @@
 
 import pytest
 
-from ovenbird.controller.store.proposals import apply
+from ovenbird.controller.store.proposals import admitted
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.cluster import Host as Described
@@ -34,7 +34,7 @@ def change(centrals: int, addresses: dict[str, str]) -> str:
         assert spec is not None
         lines.append(f"{{kind: Host, name: {name}, spec: {{address: {address}, roles: [{', '.join(spec.roles)}]}}}}")
     try:
-        apply(state, cluster, parse_documents("\n---\n".join(lines), "hosts.yaml"), dry_run=True)
+        admitted(state, cluster, parse_documents("\n---\n".join(lines), "hosts.yaml"))
     except UserError as error:
         return " ".join(f"{problem.message}: {problem.hint}" for problem in error.problems)
     return ""
