@@ -5,16 +5,17 @@ only briefly, and runs one trace at a time.
 """
 
 import asyncio
+import os
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
+from signal import SIGKILL
 
 from ovenbird.api.diagnosis.trace_proxy import TraceProxy
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
 from ovenbird.process.progress import idle_timeout
 from ovenbird.process.system.keys import tls_of
@@ -81,8 +82,9 @@ class _Daemon:
             self._failure = error
         finally:
             self._started.set()
-            with self._folder, suppress(Timeout):
-                await daemon.kill(self.spec)
+            with self._folder, suppress(ProcessLookupError):
+                for pid in self.spec.pids():  # only a trace that never ends keeps it from exiting by itself
+                    os.kill(pid, SIGKILL)
 
     async def _start(self) -> None:
         spec = self.spec
