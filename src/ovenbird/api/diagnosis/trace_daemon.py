@@ -83,7 +83,7 @@ class _Daemon:
         finally:
             self._started.set()
             with self._folder, suppress(ProcessLookupError):
-                for pid in self.spec.pids():  # only a trace that never ends keeps it from exiting by itself
+                for pid in self.spec.pids():  # it exits when its connection ends, unless a trace never does
                     os.kill(pid, SIGKILL)
 
     async def _start(self) -> None:
