@@ -63,7 +63,7 @@ class _Daemon:
         command = ("ovs-appctl", f"--target={self.spec.control}", "trace", microflow)
         try:
             return await run(*command, timeout_s=TRACE_S, most_bytes=MAX_OUTPUT_BYTES)
-        except BaseException:
+        except OvenbirdError, asyncio.CancelledError:
             self._proxy.outdated.set()  # it has crashed, or may still be working
             raise
 

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ovenbird.api.http.boundary import Handler, as_response
-from ovenbird.controller.store.event_log import Requester, current_requester
+from ovenbird.controller.store.event_log import Requester, current_requester, requester_may_change
 from ovenbird.process.shared_runs import SharedRuns
 
 MAX_DELAY_S = 0.5
@@ -29,8 +29,7 @@ def shared(handler: Handler, *, timeout_s: float) -> Handler:
             return as_response(await handler(request))
 
     async def read(request: Request) -> Response:
-        by = current_requester.get()
-        may_change = by is None or by.may_change
+        may_change = requester_may_change()
         own = SharedRuns(partial(run, request, may_change=may_change), max_delay_s=MAX_DELAY_S)
         key = request.scope["path"], request.scope["query_string"], may_change
         found = await runs.setdefault(key, own).result()

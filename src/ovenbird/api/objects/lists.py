@@ -4,9 +4,10 @@ import asyncio
 from collections.abc import Sequence
 
 from ovenbird.api.http.boundary import JsonResponse
-from ovenbird.api.objects.objects import may_see_passwords, object_json, of_kind
+from ovenbird.api.objects.objects import object_json, of_kind
 from ovenbird.api.objects.schemas import Objects
 from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.event_log import requester_may_change
 from ovenbird.model.objects.kinds import Declared
 from ovenbird.process.background import READING
 
@@ -24,7 +25,7 @@ class ObjectLists:
         state = self._service.store.state
         if (version := (state, state.revision, state.inventory.version)) != self._version:
             self._version, self._lists = version, {}
-        if (key := (kinds, may_see_passwords())) not in self._lists:
+        if (key := (kinds, requester_may_change())) not in self._lists:
             found = [list(of_kind(self._service, kind).values()) for kind in kinds]
             self._lists[key] = asyncio.create_task(READING.run(_render, state.revision, found))
         return await asyncio.shield(self._lists[key])

@@ -25,7 +25,7 @@ from ovenbird.controller.gateways.placement import placement_in_nb
 from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.reconcile.realisation import WaitReport
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.event_log import current_requester
+from ovenbird.controller.store.event_log import requester_may_change
 from ovenbird.controller.store.proposals import ApplyOutcome
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import MAX_SUGGESTION_CANDIDATES
@@ -63,19 +63,13 @@ def parse_files(files: Sequence[File]) -> list[Document]:
     return documents
 
 
-def may_see_passwords() -> bool:
-    """Return whether the user of the current request may see the passwords in objects."""
-    by = current_requester.get()
-    return by is None or by.may_change
-
-
 def object_json(declared: Declared) -> DeclaredObject:
     """Return an object as JSON. Passwords are hidden from read-only users."""
     spec = spec_to_json(declared.spec)
     return {
         "kind": declared.kind,
         "name": declared.name,
-        "spec": spec if may_see_passwords() else without_passwords(spec),
+        "spec": spec if requester_may_change() else without_passwords(spec),
         "assigned": _assigned(declared),
         "revision": declared.revision,
     }

@@ -44,6 +44,12 @@ current_requester: ContextVar[Requester | None] = ContextVar("asker", default=No
 """The requester on whose behalf the current task runs."""
 
 
+def requester_may_change() -> bool:
+    """Return whether the current requester may make changes, and therefore see passwords."""
+    by = current_requester.get()
+    return by is None or by.may_change
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeSummary:
     """Describes a change for the event log and the history."""

@@ -4,7 +4,9 @@ It must never write or wait. The store's pump task feeds it one complete change 
 """
 
 import copy
+import sys
 import time
+from asyncio import CancelledError
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -138,10 +140,9 @@ class DeclaredState:
         self._sharers.add(frozen)
         try:
             yield frozen
-        except Exception:
-            self._sharers.discard(frozen)
-            raise
-        self._sharers.discard(frozen)
+        finally:
+            if not isinstance(sys.exception(), CancelledError):
+                self._sharers.discard(frozen)
 
     def feed(self, changes: Iterable[RowChange]) -> StateChange:
         """Apply the row changes of one transaction, or the initial content, and return their effect."""
