@@ -87,6 +87,27 @@ def test_backup_and_export_need_no_fsync_of_a_directory_but_report_its_io_error(
         assert asyncio.run(verify(file)) == about
 
 
+def test_backup_has_all_of_sb_but_its_logical_flows(tier: Central, tmp_path: Path) -> None:
+    def rows(*source: str, table: str) -> list[dict]:
+        select = json.dumps(["OVN_Southbound", {"op": "select", "table": table, "where": []}])
+        found = json.loads(subprocess.run([*source, select], check=True, capture_output=True).stdout)[0]["rows"]
+        return sorted(({**row, "_version": None} for row in found), key=lambda row: row["_uuid"])
+
+    layout = tier.layout("c1")
+    remote = f"unix:{layout.database_run(Database.SB)}.sock"
+    words = "--id=@d create Datapath_Binding tunnel_key=999 external_ids:name=grün"
+    words += " -- create Logical_Flow logical_datapath=@d pipeline=ingress match=1 actions=next"
+    words += " -- create Port_Binding datapath=@d tunnel_key=1 logical_port=p mac=a,b options:k=v"
+    subprocess.run(["ovn-sbctl", f"--db={remote}", *words.split()], check=True, capture_output=True)
+    file, _ = asyncio.run(Backups("test", "c1", layout).make(tmp_path / "b.tar.gz"))
+    copy = ("ovsdb-tool", "query", str(asyncio.run(backups.unpack(file, tmp_path)).path(Database.SB)))
+    for table in ("Datapath_Binding", "Port_Binding"):
+        assert rows(*copy, table=table) == rows("ovsdb-client", "query", remote, table=table) != []
+    assert rows(*copy, table="Logical_Flow") == []
+    removal = "--all destroy Logical_Flow -- --all destroy Port_Binding -- --all destroy Datapath_Binding"
+    subprocess.run(["ovn-sbctl", f"--db={remote}", *removal.split()], check=True)
+
+
 def test_backup_whose_archive_differs_from_the_databases_is_not_kept(
     tier: Central, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

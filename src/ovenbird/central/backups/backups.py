@@ -21,6 +21,7 @@ from typing import Any
 
 from ovenbird.central.active_backup.currency import check_current
 from ovenbird.central.backups.directory import backup_file, record_and_prune, stored_backups, unused_time_s
+from ovenbird.central.backups.southbound import write_southbound
 from ovenbird.central.databases.consistency import is_inconsistent
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
@@ -160,7 +161,10 @@ class Backups:
             if is_inconsistent(self._layout, database, served[database.value].sid or ""):
                 message = f"the {database.short} member on {self._host} is inconsistent"
                 raise Refused(message, code="inconsistent", subject=self._host, hint="check `ovenbird status`")
-            await write_snapshot(remote, database.value, file, timeout_s=TOOL_S)
+            if database is Database.SB:
+                await write_southbound(remote, file, timeout_s=TOOL_S)
+            else:
+                await write_snapshot(remote, database.value, file, timeout_s=TOOL_S)
         except (CommandFailed, OvsdbError, TimeoutError) as error:
             raise OvenbirdError(
                 f"cannot read database {database.short}",
