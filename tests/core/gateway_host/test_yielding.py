@@ -28,6 +28,14 @@ def test_controller_gets_a_second_from_the_latest_consent():
     assert not after(Yield(), (10, DEAD), (10.5, replace(DEAD, offers={})), (11, DEAD), (11.9, DEAD)).duties
 
 
+def test_controller_gets_longer_for_many_ports_unless_sb_is_unreachable():
+    without_sb = replace(DEAD, duties=frozenset(replace(DUTY, port=f"r{at}") for at in range(500)))
+    with_sb = replace(without_sb, first_for=frozenset({"r0"}))
+    assert after(Yield(), (0, without_sb), (1, without_sb)).duties
+    assert not after(Yield(), (0, with_sb), (5.9, with_sb)).duties
+    assert after(Yield(), (0, with_sb), (6, with_sb)).duties
+
+
 @pytest.mark.parametrize(
     ("kind", "has_standby", "yields"),
     [

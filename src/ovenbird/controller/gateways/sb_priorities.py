@@ -12,7 +12,7 @@ from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.plan.objects.rows import CHASSIS_NAME_KEY, Placement
 
 NOT_COPIED = "gateway.priorities_not_copied"
-TIMEOUT_S = 0.5
+TIMEOUT_S, TIMEOUT_S_PER_ROUTER = 0.5, 0.003
 """The controller decides nothing meanwhile."""
 
 _log = logging.getLogger(__name__)
@@ -23,13 +23,14 @@ async def copy_priorities(sb: Client, in_nb: Placement, names: ChassisNames) -> 
     reading, writing = Transaction(), Transaction("priorities of an urgent move")
     reading.select("HA_Chassis_Group", columns=("name", "ha_chassis"))
     reading.select("HA_Chassis", columns=("priority", "external_ids"))
+    timeout_s = TIMEOUT_S + TIMEOUT_S_PER_ROUTER * len(in_nb.routers)
     try:
-        found = await sb.transact(reading, timeout_s=TIMEOUT_S)
+        found = await sb.transact(reading, timeout_s=timeout_s)
         if changes := list(_changes(in_nb, found.rows(0), found.rows(1), names)):
             for row, priority in changes:
                 as_read = [("_uuid", "==", row.uuid), ("priority", "==", row["priority"])]
                 writing.update("HA_Chassis", {"priority": priority}, where=as_read)
-            await sb.transact(writing, timeout_s=TIMEOUT_S)
+            await sb.transact(writing, timeout_s=timeout_s)
     except OvsdbError as error:
         _log.info(NOT_COPIED, extra={"error": str(error)})
 

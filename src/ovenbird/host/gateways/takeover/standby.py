@@ -51,7 +51,6 @@ _log = logging.getLogger(__name__)
 class _Origin:
     """What the bundles of one request have in common."""
 
-    source: str
     controller: daemon.Running | None
     """The local ovn-controller, whose numbers of zones and meters they have."""
     lasts_s: float
@@ -229,7 +228,7 @@ class Standby:
             raise ValueError(f"takeovers are not prepared with OVN {version}")
         if (said := self._peers.messages.get(source)) is None or not said.gives_flows:
             raise ValueError("its agent does not offer them")
-        origin = _Origin(source=source, controller=daemon.find(spec), lasts_s=await self._idle_timeout_s() / 2)
+        origin = _Origin(controller=daemon.find(spec), lasts_s=await self._idle_timeout_s() / 2)
         meters = {name: number for number, name in (await state.numbered(spec, "meter")).items()}
         async with asyncio.timeout(ANSWER_S), Connection(self._socket, OPENFLOW15) as own:
             with closing(await self._connect[source]()) as channel:
@@ -242,9 +241,11 @@ class Standby:
                         self._refuse(port, copy.problem)
                     elif copy.flows:
                         local = Local(flows=await _physical_flows(own, port), meters=meters, free_groups=self._groups)
-                        await self._load(bridge, port, copy, local, origin)
+                        await self._load(bridge, port, copy, local, origin, source=source)
 
-    async def _load(self, bridge: Bundles, port: Takeover, copy: FlowCopy, local: Local, origin: _Origin) -> None:
+    async def _load(
+        self, bridge: Bundles, port: Takeover, copy: FlowCopy, local: Local, origin: _Origin, *, source: str
+    ) -> None:
         """Fill a bundle, and use it instead of the port's earlier one unless that is about to be committed."""
         number = next(self._numbers)
         try:
@@ -254,7 +255,7 @@ class Standby:
             return
         renew_s = time.monotonic() + (origin.lasts_s if port.port in self._bundles else SECOND_COPY_S)
         bundle = _Bundle(
-            number=number, digest=port.digest, content=content, origin=origin, active=origin.source, renew_s=renew_s
+            number=number, digest=port.digest, content=content, origin=origin, active=source, renew_s=renew_s
         )
         try:
             if problem := await bridge.load(bundle.number, messages):

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 
 from ovenbird.plan.gateway_host.forwarding.orders import Orders, outranking
 
-CONTROLLER_S = 1.0
-"""How long a controller may take to move the routers."""
+CONTROLLER_S, CONTROLLER_S_PER_PORT = 1.0, 0.01
+"""How long a controller may take to move the routers. A yield during its move would only force further recomputes."""
 RETURN_S = 15.0
 """How long the uplinks and SB must work before the gateway returns, even if it will preempt."""
 RECONNECT_S = 35.0
@@ -140,7 +140,8 @@ def advance(before: Yield, seen: Uplinks, now_s: float, *, has_sb_for_s: float) 
         return Yield(recalled_s=before.recalled_s)
     # The time counts from the consent, because gateways do not notice the end of a shared outage together.
     since_s = now_s if before.possible_since_s is None else before.possible_since_s
-    if now_s - since_s >= CONTROLLER_S:
+    ports = 0 if seen.first_for is None else len(seen.movable) - 1  # without SB, no move can arrive
+    if now_s - since_s >= CONTROLLER_S + CONTROLLER_S_PER_PORT * ports:
         return Yield(duties=seen.movable)
     return replace(before, possible_since_s=since_s)
 
