@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -20,9 +21,9 @@ GATEWAY = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}))
 MOVED = Announcement(localnet="public", physnet="ext", vlan=0, mac="0a:00:00:00:00:01", address="172.16.0.100")
 
 
-def chassis_that_suppresses(address):
+def chassis_that_suppresses(*addresses):
     forwarding, settled = Forwarding(), asyncio.Event()
-    forwarding.decision = Decision(rules=Rules(suppressed=frozenset({address})))
+    forwarding.decision = Decision(rules=Rules(suppressed=frozenset(addresses)))
     settled.set()
     return SimpleNamespace(
         forwarding=forwarding,
@@ -50,3 +51,15 @@ async def test_arp_stays_suppressed_while_ovn_controller_keeps_the_flows_of_a_mo
     finally:
         agent.cancel()
     await eventually(lambda: not drops_arp(), within_s=SUPPRESS_S, every_s=0.2)
+
+
+@pytest.mark.parametrize("protocols", ["[]", "OpenFlow10,OpenFlow13"])
+async def test_rules_of_many_routers_take_effect_together(switch, protocols):  # noqa: F811
+    bridge = GATEWAY.bridge(MOVED.physnet)
+    switch.configure([("add-br", bridge), ("set", "Bridge", bridge, f"protocols={protocols}")])
+    moved = [replace(MOVED, mac=f"0a:00:00:00:{at // 256:02x}:{at % 256:02x}") for at in range(500)]
+    applying = asyncio.create_task(BridgeRules(GATEWAY, chassis_that_suppresses(*moved), switch.layout).apply())
+    counts = set()
+    while not applying.done():
+        counts.add((await asyncio.to_thread(switch.flows, bridge)).count("dl_src=0a"))
+    assert counts | {switch.flows(bridge).count("dl_src=0a")} | {0} == {0, 1000}

@@ -12,7 +12,7 @@ import json
 import logging
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +22,7 @@ from ovenbird.model.records.clients import PORTS, DatabaseClient, probe_ms
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import listener_dscp
 from ovenbird.plan.objects.rbac import ROLE
-from ovenbird.plan.raft.election_timer import MIN_INACTIVITY_MS
+from ovenbird.plan.raft.election_timer import MAX_TIMER_MS, MIN_INACTIVITY_MS
 from ovenbird.process.command import run
 from ovenbird.process.daemons import daemon
 
@@ -33,6 +33,11 @@ REMOTES = f"db:{NAME},Server,remotes"
 DEADLINE_S = 5.0
 ROLES = {Database.SB: "ovn-controller", Database.OVENBIRD: ROLE}
 """RBAC roles of clients other than central hosts. ovn-northd creates the SB role (ovn-sb(5), RBAC_Role)."""
+CHASSIS_PROBE_MS = MAX_TIMER_MS // 2
+"""ovn-controller does not answer while it computes, or is paused for a planned move, and it holds no lock.
+
+If it is disconnected meanwhile, its next commit fails, and it computes everything again.
+"""
 ANOTHER_DSCP = {0: 48, 48: 0}
 _VERSION = re.compile(r"\d+(\.\d+)+")
 
@@ -58,8 +63,10 @@ def listeners(cluster: Cluster, host: Host, database: Database) -> tuple[Listene
 
     if not cluster.has_host_identities or database.central_port == database.client_port:
         return (at(database.client_port),)
-    role = ROLES[database] if cluster.access is Access.BY_ROLE else ""
-    return (at(database.client_port, role), at(database.central_port))
+    if cluster.access is not Access.BY_ROLE:
+        return (at(database.client_port), at(database.central_port))
+    chassis = at(database.client_port, ROLES[database])
+    return (replace(chassis, probe_ms=CHASSIS_PROBE_MS if database is Database.SB else 0), at(database.central_port))
 
 
 def client_listeners(host: Host, database: Database, clients: Iterable[DatabaseClient]) -> tuple[Listener, ...]:

@@ -15,7 +15,7 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import DROP_COUNTERS, DROP_LOG
 from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.chassis.evidence import DROPS, OPENFLOW_VERSION, TLS_KEYS, uplink_name
-from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, managed_bridges, usable_protocols
+from ovenbird.plan.chassis.switch import OPENFLOW, Datapath, managed_bridges
 from ovenbird.plan.gateways.requirements import FLOWS
 from ovenbird.process.daemons import daemon
 from ovenbird.process.system.keys import tls_of
@@ -104,7 +104,7 @@ class SwitchChecks:
         if replica is None or not replica.synced:
             return
         bridges = (row for row in replica.table("Bridge").values() if row["name"] in self._managed)
-        if names := sorted(row["name"] for row in bridges if usable_protocols(row["protocols"]) != row["protocols"]):
+        if names := sorted(row["name"] for row in bridges if OPENFLOW not in (row["protocols"] or {OPENFLOW})):
             why = f"OpenFlow version negotiation with {', '.join(names)} fails, because `protocols` lacks {OPENFLOW}"
             yield OPENFLOW_VERSION, why
         for row in replica.table("SSL").values():

@@ -314,6 +314,8 @@ def framed(kind: int, number: int, body: bytes, version: int = VERSION) -> bytes
 
 
 TRY_TIMEOUT_S = 0.5
+BUNDLE_FLOWS = 10
+"""Outside a bundle, each change waits for a pass of ovs-vswitchd's main loop, which takes long at a large site."""
 ANY_OPENFLOW = "--protocols=" + ",".join(f"OpenFlow1{minor}" for minor in range(6))
 """The option of ovs-ofctl for a bridge whose `protocols` the agent does not manage."""
 
@@ -332,7 +334,9 @@ async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, tim
     text = "".join(f"{line}\n" for line in lines)
     if bridge == INTEGRATION_BRIDGE:
         own_changes_s.append(time.monotonic())
-    await run("ovs-ofctl", "add-flows", target, "-", stdin=text, timeout_s=timeout_s)
+    is_bundle = bridge != INTEGRATION_BRIDGE and text.count("\n") >= BUNDLE_FLOWS
+    options = ("--bundle", ANY_OPENFLOW) if is_bundle else ()
+    await run("ovs-ofctl", *options, "add-flows", target, "-", stdin=text, timeout_s=timeout_s)
 
 
 async def try_flows(layout: Layout, by_bridge: Mapping[str, Iterable[str]], failed: str) -> None:

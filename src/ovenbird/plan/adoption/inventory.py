@@ -219,7 +219,7 @@ INVENTORY = (
          _on_gateways("PID"), is_deferred=True),
     Rule(_CHANGED, _IDS, OWN_MAPPINGS, "tells the agent's bridge mappings from those that others add later",
          _agents_value),
-    Rule(_CHANGED, "Bridge.protocols", "", "the agent needs OpenFlow10 on br-int and on the bridges of uplinks",
+    Rule(_CHANGED, "Bridge.protocols", "", "the agent needs OpenFlow10, and OpenFlow13 on uplinks' bridges",
          _protocols, lambda subject: subject.bridges),
     Rule(_CHANGED, "Bridge.fail_mode", "", "only br-int is secure; an uplink's bridge must forward after a restart",
          _fail_mode, lambda subject: subject.bridges),

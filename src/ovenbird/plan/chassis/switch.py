@@ -222,10 +222,10 @@ def parse_mappings(mappings: str) -> dict[str, str]:
     return {name: bridge for name, _, bridge in pairs if bridge}
 
 
-def usable_protocols(protocols: Iterable[str], bridge: str = "") -> frozenset[str]:
+def usable_protocols(protocols: Iterable[str], bridge: str) -> frozenset[str]:
     """Return a bridge's `protocols` with the versions of the agent and ovn-controller. An empty set allows all."""
     allowed = frozenset(protocols)
-    needed = {OPENFLOW, "OpenFlow15"} if bridge == INTEGRATION_BRIDGE else {OPENFLOW}
+    needed = {OPENFLOW, "OpenFlow15" if bridge == INTEGRATION_BRIDGE else "OpenFlow13"}  # 1.0 has no bundles
     return allowed | needed if allowed else allowed
 
 
