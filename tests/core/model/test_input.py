@@ -203,3 +203,23 @@ def test_list_with_too_many_values_is_refused_while_it_is_read() -> None:
     with pytest.raises(UserError) as caught:
         parse_documents(f"[{'1,' * (MAX_VALUES + 1)} the end is missing", "f.yaml")
     assert [each.message for each in caught.value.problems] == ["a list has more than 100,000 values"]
+
+
+@pytest.mark.parametrize(
+    ("limit", "text", "message"),
+    [
+        ("input.yaml.MAX_MAPPINGS", "{spec: {in: [{}, {}, {}, {}, the end is missing", "'in' has more than 3"),
+        ("input.yaml.MAX_FIELDS", "--- {}\n" * 4, "more than 3 fields and list items"),
+        ("input.yaml.MAX_FIELDS", "a: 1\n---\nb: [{c: 1}, 2, the end is missing", "more than 3 fields and list items"),
+    ],
+)
+def test_input_beyond_a_limit_is_refused_while_it_is_read(monkeypatch, limit: str, text: str, message: str) -> None:
+    monkeypatch.setattr(f"ovenbird.model.{limit}", 3)
+    with pytest.raises(UserError) as caught:
+        parse_documents(text, "f.yaml")
+    assert message in caught.value.problems[0].message
+
+
+def test_list_of_objects_is_not_limited_like_a_list_of_rules(monkeypatch) -> None:
+    monkeypatch.setattr("ovenbird.model.input.yaml.MAX_MAPPINGS", 2)
+    assert len(parse_documents(f"[{', '.join(f'{{kind: Router, name: r{number}}}' for number in range(3))}]")) == 3

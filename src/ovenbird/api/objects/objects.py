@@ -29,7 +29,7 @@ from ovenbird.controller.store.event_log import requester_may_change
 from ovenbird.controller.store.proposals import ApplyOutcome
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.input.explain import MAX_SUGGESTION_CANDIDATES
-from ovenbird.model.limits import MAX_MANIFEST_BYTES, too_large_manifests
+from ovenbird.model.limits import MAX_MANIFEST_BYTES, MAX_OBJECTS, too_large_manifests, too_many_objects
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
 from ovenbird.model.manifests.documents import Document, bad_input, parse_documents, spec_to_json
 from ovenbird.model.objects.kinds import Declared, Key
@@ -58,6 +58,8 @@ def parse_files(files: Sequence[File]) -> list[Document]:
         except UserError as error:
             problems += error.problems or [Problem(message=error.message, file=each.file, hint=error.hint)]
             names.append(each.file)
+        if len(documents) > MAX_OBJECTS:
+            raise too_many_objects()
     if problems:
         raise bad_input(", ".join(filter(None, names)), problems)
     return documents

@@ -36,6 +36,10 @@ MAX_CHARACTERS = 32 * 1024 * 1024
 MAX_DEPTH = 16
 MAX_VALUES = 100_000
 """The limit for one list, apart from its mappings. Each value can become a problem with a message."""
+MAX_MAPPINGS = 10_000
+"""The limit for the mappings in one list of a spec, such as rules or routes."""
+MAX_FIELDS = 1_000_000
+"""The limit for all fields and list items of a file, because the line of each is kept."""
 
 Path = tuple[str | int, ...]
 
@@ -199,6 +203,7 @@ class _Builder:
         self._lines: dict[Path, int] = {}
         self._texts: dict[Path, str] = {}
         self._braced: set[Path] = set()
+        self._fields_left = MAX_FIELDS
         self.problems: list[Problem] = []
 
     def documents(self) -> Iterator[Located]:
@@ -207,7 +212,7 @@ class _Builder:
             if event.__class__ is not DocumentStartEvent:
                 continue
             first = self._next()
-            located = Located(line=first.start_mark.line + 1)
+            located = Located(line=self._count(first))
             self._lines, self._texts, self._braced = located.lines, located.texts, located.braced
             located.value = self._value(first, ())
             while self._next().__class__ is not DocumentEndEvent:
@@ -234,7 +239,7 @@ class _Builder:
     def _mapping(self, path: Path) -> dict[str, Any]:
         found: dict[str, Any] = {}
         while (event := self._next()).__class__ is not MappingEndEvent:
-            line = event.start_mark.line + 1
+            line = self._count(event)
             if event.__class__ is not ScalarEvent:
                 self._problem(event, "a field name must be a string", "")
                 self._value(event, (*path, ""))
@@ -258,13 +263,30 @@ class _Builder:
         found: list[Any] = []
         while (event := self._next()).__class__ is not SequenceEndEvent:
             at = (*path, len(found))
-            self._lines[at] = event.start_mark.line + 1
-            if event.__class__ is MappingStartEvent and _starts_with_brace(event):
+            self._lines[at] = self._count(event)
+            is_mapping = event.__class__ is MappingStartEvent
+            if len(found) >= MAX_MAPPINGS:
+                self._check_length(len(found) + 1, at, is_mapping=is_mapping)
+            if is_mapping and _starts_with_brace(event):
                 self._braced.add(at)
-            elif len(found) >= MAX_VALUES and event.__class__ is not MappingStartEvent:
-                raise _malformed(self._file, self._lines[at], f"a list has more than {MAX_VALUES:,} values", "split it")
             found.append(self._value(event, at))
         return tuple(found)
+
+    def _count(self, event: Any) -> int:
+        """Count a document, field or list item, and return its line."""
+        line: int = event.start_mark.line + 1
+        self._fields_left -= 1
+        if self._fields_left < 0:
+            message = f"the file has more than {MAX_FIELDS:,} fields and list items"
+            raise _malformed(self._file, line, message, "split it into several files")
+        return line
+
+    def _check_length(self, length: int, at: Path, *, is_mapping: bool) -> None:
+        if is_mapping and "spec" in at:
+            message = f"the list {at[-2]!r} has more than {MAX_MAPPINGS:,} items"
+            raise _malformed(self._file, self._lines[at], message, "divide them among several objects")
+        if not is_mapping and length > MAX_VALUES:
+            raise _malformed(self._file, self._lines[at], f"a list has more than {MAX_VALUES:,} values", "split it")
 
     def _scalar(self, event: Any, path: Path) -> Any:
         if not event.implicit[0]:
