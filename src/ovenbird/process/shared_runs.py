@@ -23,7 +23,7 @@ class SharedRuns[T]:
 
     async def recent_result(self, max_age_s: float) -> T:
         """Return the result of the latest run, unless that one has failed or ended more than `max_age_s` ago."""
-        is_recent = time.monotonic() - self._ended_s <= max_age_s
+        is_recent = time.monotonic() - self._ended_s < max_age_s
         return await asyncio.shield(self._latest if self._latest and is_recent else self.request())
 
     def request(self) -> asyncio.Task[T]:

@@ -46,6 +46,8 @@ async def test_daemon_is_reused_until_sb_changes(traced: Traced) -> None:
     assert await traced.arrives()
     (first,) = traced.pids()
     assert all(await asyncio.gather(*(traced.arrives() for _ in range(5))))
+    traced.change("sync")  # it changes only SB_Global
+    assert await traced.arrives()
     assert traced.pids() == [first]
     traced.change("acl-add s to-lport 3 tcp drop")
     await eventually(lambda: process_of(first) is None and not traced.pids(), within_s=10)

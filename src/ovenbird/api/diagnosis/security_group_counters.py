@@ -23,9 +23,11 @@ from ovenbird.model.objects.kinds import Key, SecurityGroup
 from ovenbird.model.records.marks import FLOW_COUNTS_MARK
 from ovenbird.model.records.requests import FlowCountReport, FlowCountRequest
 from ovenbird.ovsdb import OvsdbError, Transaction
+from ovenbird.ovsdb.transaction import Result
 from ovenbird.plan.northbound.load_balancers import hairpin_rules_by_acl
 from ovenbird.plan.northbound.security_groups import rules_by_acl
 from ovenbird.plan.trace.rules import describe_rules
+from ovenbird.process.background import READING
 
 READY_S = 4.0
 READ_S = 3.0
@@ -82,13 +84,7 @@ class RuleCounts:
             result = await self._service.sb.client.transact(txn, timeout_s=READ_S)
         except OvsdbError as error:
             raise Unavailable(f"SB: {error}", code="no_southbound", hint="see `ovenbird status`") from None
-        by_hint = {acl[:8]: rule for acl, rule in rules.items()}
-        found = defaultdict[str, list[int]](list)
-        for number in range(len(STAGES)):
-            for row in result.rows(number):
-                if rule := by_hint.get(row["external_ids"].get("stage-hint", "")):
-                    found[rule].append(int(row.uuid[:8], 16))
-        return {rule: tuple(sorted(cookies)) for rule, cookies in found.items()}
+        return await READING.run(_cookies_by_rule, result, rules)
 
     async def _collect_counts(
         self, cookies: Mapping[str, tuple[int, ...]], hosts: list[str]
@@ -109,6 +105,16 @@ COUNT_REQUEST = RequestKind(
     finished_text="collected security group counters",
     busy_message="another request for security group counters is running",
 )
+
+
+def _cookies_by_rule(flows: Result, rules: Mapping[str, str]) -> dict[str, tuple[int, ...]]:
+    by_hint = {acl[:8]: rule for acl, rule in rules.items()}
+    found = defaultdict[str, list[int]](list)
+    for number in range(len(STAGES)):
+        for row in flows.rows(number):
+            if rule := by_hint.get(row["external_ids"].get("stage-hint", "")):
+                found[rule].append(int(row.uuid[:8], 16))
+    return {rule: tuple(sorted(cookies)) for rule, cookies in found.items()}
 
 
 def _totals(reports: Mapping[str, FlowCountReport | None]) -> defaultdict[str, tuple[int, int]]:

@@ -1,7 +1,8 @@
 """Lists the declared objects. Each list is rendered once, and serves all readers until an object changes."""
 
-import asyncio
+import math
 from collections.abc import Sequence
+from functools import partial
 
 from ovenbird.api.http.boundary import JsonResponse
 from ovenbird.api.objects.objects import object_json, of_kind
@@ -10,6 +11,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import requester_may_change
 from ovenbird.model.objects.kinds import Declared
 from ovenbird.process.background import READING
+from ovenbird.process.shared_runs import SharedRuns
 
 
 class ObjectLists:
@@ -18,7 +20,7 @@ class ObjectLists:
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._version: object = None
-        self._lists: dict[tuple[tuple[str, ...], bool], asyncio.Task[JsonResponse[Objects]]] = {}
+        self._lists: dict[tuple[tuple[str, ...], bool], SharedRuns[JsonResponse[Objects]]] = {}
 
     async def response(self, kinds: tuple[str, ...]) -> JsonResponse[Objects]:
         """Return the objects of some kinds, sorted by name within each kind."""
@@ -27,8 +29,8 @@ class ObjectLists:
             self._version, self._lists = version, {}
         if (key := (kinds, requester_may_change())) not in self._lists:
             found = [list(of_kind(self._service, kind).values()) for kind in kinds]
-            self._lists[key] = asyncio.create_task(READING.run(_render, state.revision, found))
-        return await asyncio.shield(self._lists[key])
+            self._lists[key] = SharedRuns(partial(READING.run, _render, state.revision, found))
+        return await self._lists[key].recent_result(math.inf)
 
 
 def _render(revision: int, kinds: Sequence[Sequence[Declared]]) -> JsonResponse[Objects]:

@@ -8,7 +8,6 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
-from functools import lru_cache
 
 from ovenbird.api.objects.load_balancers import load_balancer_views
 from ovenbird.api.status.contact import contact_hosts
@@ -49,6 +48,7 @@ from ovenbird.pacemaker.status import StatusCache
 from ovenbird.plan.diagnosis.replication import replication_warnings
 from ovenbird.plan.gateways.bfd_timers import bfd_timers
 from ovenbird.plan.gateways.foreign.states import MODE as FOREIGN
+from ovenbird.plan.northbound.settings import has_kept_setting, owned_rows
 from ovenbird.plan.objects.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.pacemaker.site import site_of
 from ovenbird.plan.status.causes import causes_first
@@ -86,8 +86,10 @@ from ovenbird.plan.status.rules.hosts import sender_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
 from ovenbird.process.agent_state import stalled_disks, withheld
 from ovenbird.process.system.cpu_time import Lateness
+from ovenbird.process.tasks import batches
 
 MAX_DRIFT_SHOWN = 5
+SETTINGS_BATCH = 200
 NO_BINDING = Binding()
 
 
@@ -102,7 +104,8 @@ class Observer:
         self._northd = NorthdProgress(service)
         self._pacemaker = StatusCache()
         self._learned = LearnedAddresses(service.sb.client)
-        self._settings = lru_cache(1)(lambda index, _version: setting_warnings(index))
+        self._settings: tuple[object, list[StatusFinding]] = None, []
+        """A version of NB, and its warnings."""
         service.nb.subscribe(self._on_nb_change)
 
     def _on_nb_change(self, change: NbChange) -> None:
@@ -124,6 +127,7 @@ class Observer:
             views = await reprobe_slow_members(views, service.cluster, {service.node, *alive})
         views = await with_raft_membership(views, service.cluster, own)
         (seen, why), learned = await asyncio.gather(self._southbound(views), self._learned.counts())
+        settings = await self._setting_warnings()
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
@@ -213,7 +217,7 @@ class Observer:
             losses=len(losses) if service.store.state.cluster else None,
             warnings=(
                 *lost_change_warnings(losses),
-                *(self._settings(service.nb.index, service.nb.index.version) if service.nb.synced else ()),
+                *(settings if service.nb.synced else ()),
                 *bfd_warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *unfinished_warnings(service.cluster, service.store.state.marks, reported_certificates(service)),
                 *sender_warnings(service.gateways.stalled_senders()),
@@ -224,6 +228,15 @@ class Observer:
             drift=self._drift() if service.leadership.is_leader else None,
         )
         return replace(snapshot, warnings=(*snapshot.warnings, *self._flapping(snapshot)))
+
+    async def _setting_warnings(self) -> list[StatusFinding]:
+        """Search NB for foreign settings if it has changed. A failover changes it, and must not wait for the search."""
+        index = self._service.nb.index
+        if (version := (index, index.version)) != self._settings[0]:
+            parts = batches(owned_rows(index), SETTINGS_BATCH)
+            rows = [row async for part in parts for row in part if has_kept_setting(row, index)]
+            self._settings = version, setting_warnings(rows, index)
+        return self._settings[1]
 
     def _joining(self) -> frozenset[str]:
         cluster = self._service.cluster

@@ -4,6 +4,7 @@ It must never write, nor block the event loop for longer than one slice.
 """
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from itertools import batched
 from typing import Any
@@ -11,7 +12,7 @@ from typing import Any
 from ovenbird.model.objects.kinds import Key
 from ovenbird.plan.objects.rows import Conflict, Plan, Step
 
-SLICE = 100
+SLICE = 20
 """Objects compared before yielding to the event loop."""
 SHOWN = 20
 """Maximum number of repair steps included in an event."""
@@ -42,8 +43,10 @@ async def differing(keys: Iterable[Key], planner: Planner) -> set[Key]:
 
 async def _slices(keys: Iterable[Key], planner: Planner) -> AsyncIterator[tuple[Sequence[Key], Plan]]:
     for part in batched(sorted(keys), SLICE, strict=False):
+        began_s = time.monotonic()
         yield part, planner(part)
-        await asyncio.sleep(0)
+        # A failover takes many turns of the loop, and must not wait for a slice in each of them.
+        await asyncio.sleep((time.monotonic() - began_s) / 2)
 
 
 def drift(repairs: Plan, repaired: Sequence[Key]) -> dict[str, Any]:

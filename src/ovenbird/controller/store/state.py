@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
+from weakref import WeakSet
 
 from ovenbird.controller.store.batches import Batch, Batches, Stored, batch_id, read_stored
 from ovenbird.controller.store.records import (
@@ -103,7 +104,7 @@ class DeclaredState:
         self.live = self
         """The state that is kept up to date, which is another one if this is a snapshot."""
         self._expected: dict[Key, tuple[Declared, Mapping[str, Any]]] = {}
-        self._sharers: set[DeclaredState] = set()
+        self._sharers = WeakSet[DeclaredState]()
         """The snapshots that share the inventory."""
 
     @property
@@ -131,7 +132,7 @@ class DeclaredState:
         """Provide a copy that a thread can read while this state changes.
 
         The inventory is shared, and is copied only if an object changes meanwhile. After a cancellation it stays
-        shared, because the thread may still be running.
+        shared for as long as the thread, which may still be running, has the copy.
         """
         frozen = copy.copy(self)
         for name, value in vars(self).items():

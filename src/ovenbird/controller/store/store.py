@@ -333,7 +333,7 @@ class Store:
         wanted = tuple(keys)
 
         def admit(state: DeclaredState) -> Callable[[], Admission]:
-            return partial(admit_delete, state.inventory, wanted)
+            return lambda: admit_delete(state.inventory, wanted)  # the thread must hold the snapshot itself
 
         propose = partial(proposals.propose_deletion, dry_run=dry_run, detach=detach)
         return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(wanted), timeout_s=timeout_s)
@@ -379,23 +379,23 @@ class Store:
                     guard(admission, state)
                 return await lane.run(propose, state, admission)
 
-        return await self._writer.write_validated(validated, timeout_s=timeout_s, objects=objects, dry_run=dry_run)
+        return await self._writer.write(validated, timeout_s=timeout_s, objects=objects, dry_run=dry_run)
 
     async def attach(
         self, port: str, node: str, spec: Mapping[str, Any], *, timeout_s: float = WRITE_TIMEOUT_S
     ) -> AttachmentRecord:
         """Attach a port to a node. Repeating the same attachment succeeds; a different one raises Refused."""
-        return await self._writer.write(
+        return await self.write(
             lambda: proposals.attach(self.state, self.cluster, port, node, spec), timeout_s=timeout_s
         )
 
     async def detach(self, port: str, *, timeout_s: float = WRITE_TIMEOUT_S) -> None:
         """Detach a port. Raises UserError if it is not attached."""
-        await self._writer.write(lambda: proposals.detach(self.state, port), timeout_s=timeout_s)
+        await self.write(lambda: proposals.detach(self.state, port), timeout_s=timeout_s)
 
     async def unpack(self, *, timeout_s: float = WRITE_TIMEOUT_S) -> None:
         """Unpack the oldest batch into Object rows. The desired state does not change."""
-        await self._writer.write(
+        await self.write(
             lambda: unpack_first(self.state, None, is_final=True) or Proposal(None, None), timeout_s=timeout_s
         )
 
@@ -404,7 +404,11 @@ class Store:
 
         For callers that build their own proposals.
         """
-        return await self._writer.write(propose, timeout_s=timeout_s)
+
+        async def proposed() -> Proposal[T]:
+            return propose()
+
+        return await self._writer.write(proposed, timeout_s=timeout_s)
 
     # Keeping the state in sync.
 

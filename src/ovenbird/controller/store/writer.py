@@ -110,36 +110,30 @@ class Writer:
         self._target = target
         self._turn = asyncio.Lock()
 
-    async def write[T](self, propose: Callable[[], Proposal[T]], *, timeout_s: float) -> T:
+    async def write[T](
+        self,
+        propose: Callable[[], Awaitable[Proposal[T]]],
+        *,
+        timeout_s: float,
+        objects: int = 0,
+        dry_run: bool = False,
+    ) -> T:
         """Commit the proposal that `propose` makes from the latest state. Its exceptions propagate to the caller.
 
-        Unavailable means that nothing was written. Timeout says whether something may have been written.
+        Unavailable means that nothing was written. Timeout says whether something may have been written. A dry run
+        writes nothing, and so delays no other change.
         """
-
-        async def proposed() -> Proposal[T]:
-            return propose()
-
-        async with self._own_turn(timeout_s):
-            return await self._run(_Attempt(self._target, proposed, timeout_s, dry_run=False))
-
-    async def write_validated[T](
-        self, propose: Callable[[], Awaitable[Proposal[T]]], *, timeout_s: float, objects: int, dry_run: bool
-    ) -> T:
-        """Like `write`, for a proposal that takes time. A dry run writes nothing, and so delays no other change."""
         async with contextlib.nullcontext() if dry_run else self._own_turn(timeout_s):
             load = BulkLoad()
             if objects >= BULK_OBJECTS:
                 load.begin()
             try:
-                return await self._run(_Attempt(self._target, propose, timeout_s, dry_run=dry_run))
+                outcome = await _Attempt(self._target, propose, timeout_s, dry_run=dry_run).run()
             finally:
                 load.end()
-
-    async def _run[T](self, attempt: _Attempt[T]) -> T:
-        outcome = await attempt.run()
-        if (written := unacknowledged.get()) is not None and (copy := self._target.copy) is not None:
-            written.append(copy.lineage)
-        return outcome
+            if (written := unacknowledged.get()) is not None and (copy := self._target.copy) is not None:
+                written.append(copy.lineage)
+            return outcome
 
     @contextlib.asynccontextmanager
     async def _own_turn(self, timeout_s: float) -> AsyncIterator[None]:

@@ -5,7 +5,7 @@ references to other rows may be an operator's, so they are kept, and named in th
 """
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
@@ -34,15 +34,19 @@ class KeptSetting:
     """The shell command that removes it."""
 
 
-def kept_settings(index: NbIndex) -> tuple[list[KeptSetting], int]:
-    """Return the first kept settings, and the number of others. Within a table, the latest changes come first."""
-    found = (
-        (row, column, item)
-        for table in TABLES
-        for row in reversed(list(index.rows(table).values()))
-        if row.owner
-        for column, item in _foreign(row, index)
-    )
+def owned_rows(index: NbIndex) -> list[ActualRow]:
+    """Return Ovenbird's rows. Within a table, the latest changes come first."""
+    return [row for table in TABLES for row in reversed(list(index.rows(table).values())) if row.owner]
+
+
+def has_kept_setting(row: ActualRow, index: NbIndex) -> bool:
+    """Return whether one of Ovenbird's rows has a setting of someone else."""
+    return any(_foreign(row, index))
+
+
+def kept_settings(rows: Iterable[ActualRow], index: NbIndex) -> tuple[list[KeptSetting], int]:
+    """Return the first kept settings in some of Ovenbird's rows, and the number of others."""
+    found = ((row, column, item) for row in rows for column, item in _foreign(row, index))
     named = [_kept(*each) for each in islice(found, MAX_NAMED)]
     return named, sum(1 for _ in found)
 

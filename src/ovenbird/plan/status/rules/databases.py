@@ -7,7 +7,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.records.losses import Loss
 from ovenbird.model.reports.facts import DISK_STALLED, DIVERGED, MemberReport
 from ovenbird.plan.northbound.settings import kept_settings
-from ovenbird.plan.northbound.view import NbIndex
+from ovenbird.plan.northbound.view import ActualRow, NbIndex
 from ovenbird.plan.raft.peer_reports import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
@@ -71,9 +71,9 @@ def log_warnings(reports: Mapping[str, Mapping[str, MemberReport]]) -> Iterator[
                 yield warning("database.long_log", database.short, message, Remedy(hint, command, host))
 
 
-def setting_warnings(index: NbIndex) -> list[StatusFinding]:
-    """Return a warning for each setting in NB that was kept although it is not Ovenbird's."""
-    settings, more = kept_settings(index)
+def setting_warnings(rows: Iterable[ActualRow], index: NbIndex) -> list[StatusFinding]:
+    """Return a warning for each setting in these rows of NB that was kept although it is not Ovenbird's."""
+    settings, more = kept_settings(rows, index)
     warnings = []
     for setting in settings:
         message = f"{setting.owner} has a setting in NB that is not Ovenbird's: {setting.text}"
