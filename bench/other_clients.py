@@ -60,6 +60,10 @@ class BareClient:
                 return
         except OSError, ValueError:
             pass
+        self.close()
+
+    def close(self) -> None:
+        """Close the connection, if there is one."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None

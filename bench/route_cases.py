@@ -1,11 +1,14 @@
 """The requests of `bench.routes`: at least one for each route of the API."""
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from ipaddress import IPv4Address
 from typing import Any
 
 from bench.sites import Site, port_name
 
+from ovenbird.model.input.yaml import MAX_FIELDS, MAX_MAPPINGS, MAX_VALUES
 from ovenbird.model.limits import MIB
 
 _DRY = {"dry_run": True}
@@ -64,12 +67,22 @@ def _apply(label: str, text: str, *, dry_run: bool = True, is_refused: bool = Fa
     return Case("POST /v1/apply", body, label=label, is_refused=is_refused)
 
 
+def _group(rules: list[dict[str, Any]]) -> str:
+    return json.dumps({"kind": "SecurityGroup", "name": "r0-web", "spec": {"in": rules}})
+
+
 def _objects(site: Site, rows: Any) -> Iterator[Case]:
     manifest, free = site.manifest(), port_name(0, 3)
     yield _apply("plan without changes", manifest)
     yield _apply("plan of one more address", manifest.replace('"198.18.0.1/32"', '"198.18.0.1/32", "198.19.0.1/32"'))
     yield _apply("plan of ten times the ports", replace(site, ports=10 * site.ports).manifest())
     yield _apply("1 MiB of invalid JSON", f"[{'1,' * (MIB // 2)}1]", is_refused=True)
+    yield _apply(
+        "plan of the most rules", _group([{"protocol": "tcp", "ports": [1 + at]} for at in range(MAX_MAPPINGS)])
+    )
+    addresses = [f"{IPv4Address('100.64.0.0') + 2 * at}/32" for at in range(MAX_VALUES)]
+    yield _apply("plan of the most addresses", _group([{"from": addresses}]))
+    yield _apply("too many fields", f"[{'{},' * MAX_FIELDS}{{}}]", is_refused=True)
     yield _apply("apply without changes", manifest, dry_run=False)
     yield _apply("apply of one port", "{kind: Port, name: extra, spec: {network: r0-n0}}", dry_run=False)
     yield Case("POST /v1/wait", {"timeout_s": 120})
@@ -96,6 +109,7 @@ def _reading() -> Iterator[Case]:
     yield from map(Case, ("GET /metrics", "GET /page"))
     yield Case("GET /health/gateway/{router}", path="/health/gateway/r0")
     yield Case("GET /v1/context", is_refused=True)
+    yield Case("GET /v1/databases/{name}/leader", path="/v1/databases/sb/leader")
     yield Case("GET /v1/hosts/{name}/loss", path="/v1/hosts/g1/loss")
     yield Case("GET /v1/security-groups/{name}/counters", path="/v1/security-groups/r0-web/counters")
     for label in ("first", "second"):

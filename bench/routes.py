@@ -1,33 +1,37 @@
-"""Benchmark: the time that each route of the API takes, and for how long it holds up the controller.
+"""Benchmark: the time that each route and command takes, and for how long it holds up the controller.
 
     .venv/bin/python -m bench.routes [--sites NAME...] [--only TEXT]        (needs root and an idle machine)
 
 It uses the lab of `bench.failover`, and prints one JSON line for each request of `bench.route_cases`. A GET is also
 sent by 50 readers at once. Meanwhile another process asks the same agent for `/health/live` every 10 ms. The longest
-wait for that, `stall_ms`, is how much later the controller could have noticed a failure.
+wait for that, `stall_ms`, is how much later the controller could have noticed a failure. The commands of
+`bench.command_cases` follow.
 """
 
 import argparse
 import multiprocessing
 import os
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from multiprocessing.sharedctypes import Synchronized
 from pathlib import Path
 
 from bench.changes_go_on import exit_on_sigterm
+from bench.command_cases import COMMANDS, MANIFEST
 from bench.failover import DEDICATED, READY_S, await_rest, declare
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.route_cases import Case, cases
 from bench.sites import SITES, Site
 
-from ovenbird.client.client import Client
+from ovenbird.client.client import Client, connection_to
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.spec import from_yaml
 
 READERS = 50
@@ -60,10 +64,14 @@ def _probing(socket: Path) -> Iterator[Synchronized[float]]:
 
 def _send(socket: Path, case: Case, declared: int) -> str:
     """Return the error of a request, or ""."""
+    if case.route == "GET /page":  # the client reads no HTML
+        with closing(connection_to(socket, READY_S)[0]) as connection:
+            connection.request(case.method, case.target)
+            return "" if (response := connection.getresponse()).read() and response.status == 200 else response.reason
     try:
         Client([socket]).request(case.method, case.target.format(declared=declared), case.body, timeout_s=READY_S)
     except OvenbirdError as error:
-        return "" if case.route == "GET /page" and "HTTP 200" in str(error) else str(error)  # the client reads no HTML
+        return str(error)
     return ""
 
 
@@ -88,6 +96,32 @@ def measure(lab: Lab, site: Site, name: str, only: str) -> None:
                 await_rest(lab)
 
 
+def _run(central: Node, line: str) -> tuple[int, str]:
+    """Return the time of a line for the shell in milliseconds, and its error or ""."""
+    began_s = time.monotonic()
+    done = central.run(["sh", "-c", f"PATH={sys.prefix}/bin:$PATH; ({line}) > /dev/null"], timeout_s=READY_S)
+    return round(1000 * (time.monotonic() - began_s)), "" if done.ok else done.stderr.strip()
+
+
+def measure_commands(lab: Lab, site: Site, name: str, only: str) -> None:
+    """Print the result of each command."""
+    (socket,), central = lab.central_sockets(), lab.node("c1")
+    central.path(MANIFEST).write_text(site.manifest())
+    with _probing(socket) as longest_s:
+        for command in (each for each in COMMANDS if only in str(each)):
+            longest_s.value = 0.0
+            took_ms, error = _run(central, str(command))
+            results = {"name": f"{command}, site {name}", "ms": took_ms, "stall_ms": round(1000 * longest_s.value)}
+            results |= {"unexpected": int(bool(error))} | ({"error": error} if error else {})
+            goals = [Goal("stall_ms", "<=", 200), Goal("unexpected", "<=", 0)]
+            if command.peer and site.routers > 1:  # at the smallest site, the start of Python is most of the time
+                peer_ms, error = _run(central, command.peer)
+                assert not error, error
+                results |= {"peer_ms": peer_ms, "ours_to_peer": round(took_ms / peer_ms, 2)}
+                goals.append(Goal("ours_to_peer", "<=", command.most_to_peer))
+            print_line(results, *goals)
+
+
 def main() -> None:
     """Measure each site in a lab of its own."""
     exit_on_sigterm()
@@ -101,6 +135,7 @@ def main() -> None:
             declare(lab, SITES[site])
             await_rest(lab)
             measure(lab, SITES[site], site, options.only)
+            measure_commands(lab, SITES[site], site, options.only)
         finally:
             remove(name)
 

@@ -116,7 +116,9 @@ _FORWARDING = _files("lab/cluster", "gateways/gateway_forwarding")
 _MEMBERSHIP = _files("lab", "hosts/join")
 _SCALE = _files("lab", "hosts/many hosts/uninvolved")
 _FOREIGN = _files("lab", "gateways/foreign_drain gateways/other_systems databases/backup")
-_RECOVERY = _files("lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery")
+_RECOVERY = _files(
+    "lab", "hosts/removal_and_replacement databases/raft_members databases/raft_recovery databases/early_election"
+)
 _CERTIFICATES = _files("lab", "access/certificates access/encryption access/ca_rotation")
 _DATABASES = _files(
     "lab", "access/clients databases/conversion hosts/upgrade databases/pacemaker databases/outdated_copy"

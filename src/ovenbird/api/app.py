@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from typing import cast
 
 from starlette.applications import Starlette
@@ -17,6 +17,7 @@ from ovenbird.api.access.clients import client_calls
 from ovenbird.api.access.users import access_calls, trust_call
 from ovenbird.api.databases.acknowledgment import acknowledging
 from ovenbird.api.databases.conversion import conversion_routes
+from ovenbird.api.databases.leader import leader_call
 from ovenbird.api.databases.losses import loss_calls
 from ovenbird.api.databases.maintenance import maintenance_routes
 from ovenbird.api.diagnosis.audit import audit_json
@@ -96,7 +97,7 @@ READ_S = 10.0
 DIAGNOSIS_S = 40.0
 """A diagnosis is needed most on an overloaded host, which takes long to make it."""
 WRITE_S = 110.0
-AUDIT_S = 60.0
+AUDIT_S = 90.0
 READY_S = 4.0
 """How long a request waits for the Ovenbird database; long enough for one or two elections."""
 
@@ -108,6 +109,7 @@ class Api:
         self._service = service
         self._store = service.store
         self._lists = ObjectLists(service)
+        self._manifest_schema = cache(json_schema)
         self._addresses = FreeAddresses(service.store)
         self._reporter = monitors.reporter
         self._gateways = GatewayOperations(service)
@@ -290,7 +292,7 @@ class Api:
 
     async def schema(self, request: Request) -> ManifestSchema:
         """Return the JSON Schema of manifests."""
-        return cast("ManifestSchema", await READING.run(json_schema))
+        return cast("ManifestSchema", await READING.run(self._manifest_schema))
 
 
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
@@ -339,6 +341,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *ipsec_routes(service, layout),
         *host_routes(service, layout),
         *maintenance_routes(service, layout),
+        leader_call(layout),
         *access_calls(service),
         *client_calls(service),
         *event_calls(events),
@@ -351,9 +354,13 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
                 endpoint(acknowledging(service.store, call.respond), timeout_s=None)
             )
 
+    @cache
+    def document() -> OpenApiDocument:
+        return openapi_document([*calls, *network_only_calls(service, layout)])
+
     async def openapi(_: Request) -> OpenApiDocument:
         """Return the OpenAPI document."""
-        return await READING.run(openapi_document, [*calls, *network_only_calls(service, layout)])
+        return await READING.run(document)
 
     calls.append(get("/v1/openapi.json", openapi))
     return calls

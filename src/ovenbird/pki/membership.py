@@ -13,7 +13,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -23,14 +22,13 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
 from ovenbird.model.lenient_json import from_json
 from ovenbird.model.records.membership import Answer, Installation, Removal, Standing
-from ovenbird.model.untrusted_json import read_object
+from ovenbird.pki.api_request import request_json
 from ovenbird.pki.ca import CertificateAuthority, join_id_of, pem_blocks, read_certificate
 from ovenbird.plan.chassis.membership import Response, conclude
 
 PATH = "/v1/membership"
 ANSWER_TIMEOUT_S = 5.0
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-_MAX_RESPONSE_BYTES = 64 * 1024
 UNKNOWN_ISSUER = frozenset({7, 18, 19, 20, 21})
 """The results of openssl-verify(1) for an unknown issuer. Others, such as expiry, may be due to a wrong clock."""
 
@@ -139,17 +137,6 @@ def _unverified_context() -> ssl.SSLContext:
 
 
 async def _post(address: str, body: str, context: ssl.SSLContext) -> Answer:
-    """Send the request without a thread, which would delay the agent's exit while a central host is down.
-
-    An error response is an answer without content.
-    """
-    reader, writer = await asyncio.open_connection(address, JOIN_PORT, ssl=context)
-    try:
-        writer.write(f"POST {PATH} HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
-        received = b""
-        while len(received) < _MAX_RESPONSE_BYTES and (more := await reader.read(_MAX_RESPONSE_BYTES)):
-            received += more
-    finally:
-        writer.transport.abort()
-    content: Any = read_object(received.partition(b"\r\n\r\n")[2].decode())
-    return from_json(Answer, content) or Answer()
+    """Send the request. An error response is an answer without content."""
+    streams = await asyncio.open_connection(address, JOIN_PORT, ssl=context)
+    return from_json(Answer, await request_json(streams, "POST", PATH, body)) or Answer()

@@ -1,7 +1,10 @@
 """The decisions about a running member, on a virtual clock."""
 
+from dataclasses import replace
+
 import pytest
 
+from ovenbird.model.reports.raft_status import LeaderOpinion
 from ovenbird.plan.raft.running import (
     Action,
     Consistency,
@@ -9,6 +12,7 @@ from ovenbird.plan.raft.running import (
     File,
     History,
     Joining,
+    LeaderInDoubt,
     Leaving,
     Membership,
     Memory,
@@ -91,3 +95,51 @@ def test_join_is_stuck_only_while_the_member_is_idle_and_the_leader_responds():
         _, memory = decide_member(seen, memory, 0)
         seen_s.append(memory.join_stuck_s)
     assert seen_s == [1, 1, 2, 0, 1]
+
+
+OWN = LeaderOpinion(cid="c", address="ssl:b", term=4, log_end=20, leader="ssl:leader", is_refused=True)
+OTHER = replace(OWN, address="ssl:a", is_refused=False, is_silent=True)
+DEAD_LEADER = LeaderInDoubt(
+    own=OWN, others=(OTHER,), members=3, connected=frozenset({"ssl:a", "ssl:b"}), version="3.5.0"
+)
+
+
+def stands(seen: LeaderInDoubt, **changes) -> bool:
+    return timeline(replace(seen, **changes)) == [(0, Action.STAND_FOR_ELECTION)]
+
+
+@pytest.mark.parametrize(("log_end", "winner"), [(19, "ssl:b"), (20, "ssl:b"), (21, "ssl:a")])
+def test_only_the_follower_with_the_longest_log_stands_for_a_dead_leader(log_end, winner):
+    pair = OWN, replace(OTHER, log_end=log_end)
+    standing = [own.address for own, other in (pair, pair[::-1]) if stands(DEAD_LEADER, own=own, others=(other,))]
+    assert standing == [winner]
+
+
+@pytest.mark.parametrize(
+    "doubt",
+    [
+        {"own": replace(OWN, is_refused=False)},
+        {"others": ()},
+        {"others": (replace(OTHER, is_silent=False),)},
+        {"others": (replace(OTHER, term=3),)},
+        {"others": (replace(OTHER, cid="another"),)},
+        {"others": (replace(OTHER, leader="ssl:another"),)},
+        {"others": (OTHER, replace(OTHER, address="ssl:c", term=5))},
+        {"others": (replace(OTHER, is_outdated=True),)},
+        {"own": replace(OWN, is_inconsistent=True)},
+        {"connected": frozenset()},
+        {"members": 4},
+        {"others": (), "members": 1},
+        {"version": "3.50.0"},
+        {"is_paused": True},
+    ],
+)
+def test_member_waits_for_its_timer_in_any_doubt(doubt):
+    assert not stands(DEAD_LEADER, **doubt)
+
+
+def test_leader_that_has_restarted_stands_if_the_others_still_follow_it():
+    own, following = replace(OWN, address="ssl:leader", leader="", is_refused=False), replace(OTHER, is_silent=False)
+    assert stands(DEAD_LEADER, own=own, others=(following,))
+    assert not stands(DEAD_LEADER, own=replace(own, log_end=19), others=(following,))
+    assert not stands(DEAD_LEADER, own=replace(own, address="ssl:c"), others=(following,))

@@ -25,6 +25,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.records.clients import PORTS as CLIENT_PORTS
 from ovenbird.model.records.clients import DatabaseClient, clients_of
 from ovenbird.model.records.membership import REMOVAL_GRACE_S
+from ovenbird.model.reports.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process.system.ruleset import ManagedTable, RulesetMonitor
 from ovenbird.process.waiting import wait_event
@@ -47,8 +48,8 @@ _declared_s: dict[str, float] = {}
 class RaftMember(Protocol):
     """A Raft member on this host."""
 
-    counted: frozenset[str]
-    """The Raft addresses of all members, from its latest status."""
+    latest: RaftStatus
+    """The result of the last query of the server."""
 
     async def status(self) -> object:
         """Query the server. Raises `OvsdbError` or `OSError`."""
@@ -130,7 +131,7 @@ class PortFilter:
 
     def _member_addresses(self) -> frozenset[str]:
         """Return the addresses of all Raft members that this host's members list."""
-        remotes = (_REMOTE.fullmatch(one) for member in self._members.values() for one in member.counted)
+        remotes = (_REMOTE.fullmatch(one.address) for member in self._members.values() for one in member.latest.members)
         return frozenset(remote[1] for remote in remotes if remote)
 
 

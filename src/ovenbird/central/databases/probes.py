@@ -78,15 +78,18 @@ async def _probe(
     return Member(host=name, remote=remote, state=state, why=why, cid=cid, sid=sid)
 
 
+async def local_raft_status(layout: Layout, database: Database) -> RaftStatus:
+    """Query one member of this host through its control socket. Raises `OvsdbError`."""
+    control = f"{layout.database_run(database)}.ctl"
+    return parse_raft_status(await unixctl(control, "cluster/status", database.value, timeout_s=CONTROL_TIMEOUT_S))
+
+
 async def local_raft_statuses(layout: Layout) -> Statuses:
     """Query this host's members through their control sockets for terms and member lists, which `_Server` lacks."""
 
     async def status(database: Database) -> RaftStatus | None:
-        control = f"{layout.database_run(database)}.ctl"
         try:
-            return parse_raft_status(
-                await unixctl(control, "cluster/status", database.value, timeout_s=CONTROL_TIMEOUT_S)
-            )
+            return await local_raft_status(layout, database)
         except OvsdbError:
             return None
 

@@ -46,7 +46,7 @@ class ElectionHold:
         member, timer_ms = self._member, 0
         while True:
             await asyncio.sleep(POLL_S)
-            if is_in_contact(member.contact, time.monotonic()) and not member.is_candidate:
+            if is_in_contact(member.contact, time.monotonic()) and member.latest.role != "candidate":
                 timer_ms, self._waiting = 0, None
                 continue
             with suppress(OvsdbError, OSError, OvenbirdError):

@@ -25,6 +25,7 @@ from ovenbird.central.databases.server import (
     server_spec,
 )
 from ovenbird.central.raft.bootstrap import probe_peer, read_file
+from ovenbird.central.raft.early_election import EarlyElection
 from ovenbird.central.raft.file_watch import FileWatch
 from ovenbird.central.raft.lineage import LineageWatch
 from ovenbird.central.raft.peer_reports import may_have_member, read_peer_reports
@@ -52,7 +53,7 @@ from ovenbird.plan.raft.bootstrap import (
 )
 from ovenbird.plan.raft.election_timer import Contact, next_contact
 from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, member_report
-from ovenbird.plan.raft.running import Action, Disk, File, Memory, decide_member
+from ovenbird.plan.raft.running import Action, Disk, File, LeaderInDoubt, Memory, SilentLeaderReplaced, decide_member
 from ovenbird.plan.raft.running import Observation as Seen
 from ovenbird.plan.repairs import policy
 from ovenbird.process.agent_state import withheld
@@ -64,6 +65,7 @@ from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import SCHEMAS
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.system.reserve import Reserve
+from ovenbird.process.system.tcp import abort_connections
 from ovenbird.process.task_health import causes_of
 from ovenbird.process.task_supervisor import run_apart, tolerating
 from ovenbird.process.tasks import run_together
@@ -77,6 +79,8 @@ DATABASE_ARCHIVED = "database.archived"
 DATABASE_RECOVERED = "database.recovered"
 DATABASE_NOT_RECOVERED = "database.not_recovered"
 DATABASE_ELECTION_FORCED = "database.election_forced"
+DATABASE_ELECTION_STARTED = "database.election_started"
+DATABASE_CONNECTIONS_ABORTED = "database.connections_aborted"
 
 POLL_S = 0.1
 PEER_POLL_S = 0.15
@@ -109,10 +113,9 @@ class Member:
         self.database = database
         self.spec = server_spec(cluster, host, database, layout)
         self.ready = asyncio.Event()
-        self.counted: frozenset[str] = frozenset()
-        """Raft addresses of all members, from this member's latest status."""
+        self.latest = RaftStatus()
+        """The result of the last query of the server."""
         self.contact: Contact | None = None
-        self.is_candidate = False
         self._cluster = cluster
         self._host = host
         self._layout = layout
@@ -153,6 +156,14 @@ class Member:
             is_inconsistent=self._is_inconsistent,
             peer_reports=self._peer_reports,
         )
+        self._election = EarlyElection(
+            cluster=lambda: self._cluster,
+            database=database,
+            server=self._kept,
+            status=self.status,
+            latest=lambda: self.latest,
+            is_inconsistent=self._is_inconsistent,
+        )
         self._memory = Memory()
 
     async def run(self) -> None:
@@ -165,6 +176,8 @@ class Member:
             "lineage": self._lineage.run,
             "membership": self._watch.watch_membership,
             "recovery": self._watch.watch_recovery_request,
+            "leader": self._election.watch_leader,
+            "restarts": self._election.watch_restarts,
         }
         tasks: _Tasks = {
             "removals": self._removal.run,
@@ -215,7 +228,7 @@ class Member:
                         DATABASE_FILE_DAMAGED, extra={"database": self.database.value, "error": self._kept.failure}
                     )
                 raise _Ended(action)
-            with suppress(OvsdbError, OSError):  # the next observation calls for it again
+            with suppress(OvsdbError, OSError):  # a later observation calls for it again, or a timer expires
                 await self._take(action, seen)
 
     async def _take(self, action: Action, seen: Seen) -> None:
@@ -236,6 +249,12 @@ class Member:
                 _log.warning(DATABASE_ELECTION_FORCED, extra=about)
             case Action.TRANSFER_LEADERSHIP | Action.FORCE_ELECTION:
                 await self.transfer_leadership()
+            case Action.STAND_FOR_ELECTION if isinstance(seen, LeaderInDoubt):
+                await self._election.stand(seen.own)
+                _log.warning(DATABASE_ELECTION_STARTED, extra={**about, "was": seen.own.leader or seen.own.address})
+            case Action.ABORT_CONNECTIONS if isinstance(seen, SilentLeaderReplaced):
+                await abort_connections(seen.address, self.database.ports - {self.database.raft_port})
+                _log.info(DATABASE_CONNECTIONS_ABORTED, extra={**about, "to": seen.address})
 
     def follow_hosts(self, cluster: Cluster) -> None:
         """Take a configuration with other central hosts."""
@@ -270,9 +289,7 @@ class Member:
         if (withheld := self._lineage.withheld_status) is not None:
             return withheld
         status = parse_raft_status(await daemon.appctl(self.spec, "cluster/status", self.database.value))
-        self.counted = frozenset(one.address for one in status.members)
-        self.contact = next_contact(self.contact, status, time.monotonic())
-        self.is_candidate = status.role == "candidate"
+        self.latest, self.contact = status, next_contact(self.contact, status, time.monotonic())
         return status
 
     async def _obtain_file(self) -> None:

@@ -81,6 +81,32 @@ class RaftStatus:
         return next((member.address for member in self.members if member.nickname == self.leader), "")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeaderOpinion:
+    """What the host of one member has just found out about that member's leader."""
+
+    cid: str = ""
+    address: str = ""
+    """The member's Raft address."""
+    term: int = 0
+    log_end: int = 0
+    leader: str = ""
+    """The leader's Raft address, or "" if the member knows none."""
+    is_refused: bool = False
+    """Whether nothing listens at that address."""
+    is_silent: bool = False
+    """Whether the kernel of the leader's host does not respond."""
+    is_inconsistent: bool = False
+    """Whether the member has skipped a change."""
+    is_outdated: bool = False
+    """Whether an election has begun during the probes."""
+
+    @property
+    def is_leader_dead(self) -> bool:
+        """Whether the leader is gone, as opposed to busy."""
+        return self.is_refused or self.is_silent
+
+
 def parse_raft_status(text: str) -> RaftStatus:
     """Parse the output of `cluster/status`."""
     head: dict[str, str] = {}

@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
+from ovenbird.model.reports.raft_status import LeaderOpinion
+from ovenbird.plan.raft.quorum import majority
 
 CONFIRMATIONS = 3
 """Consecutive observations that a member is removed, or that the others have quorum: they may be about to withdraw."""
@@ -24,6 +26,8 @@ MAX_TRANSFERS = 2
 OVS 3.1.0 transfers leadership to the first other member in its table, also on a clean shutdown. Two leaving members can
 therefore pass it back and forth forever, and only an election gives it to a third member.
 """
+EARLY_ELECTION_RELEASES = ("3.1", "3.5")
+"""The releases of Open vSwitch on which the message `become_leader` has been tried. It is internal to OVSDB."""
 
 
 class Action(Enum):
@@ -39,6 +43,8 @@ class Action(Enum):
     RETRY_JOIN = "restart the server, if its join has been stuck for long enough"
     TRANSFER_LEADERSHIP = "transfer the leadership"
     FORCE_ELECTION = "restart the server, or else transfer the leadership"
+    STAND_FOR_ELECTION = "have the server start an election without waiting for its timer"
+    ABORT_CONNECTIONS = "end this host's connections to the former leader, which would take seconds to time out"
 
     @property
     def is_final(self) -> bool:
@@ -121,12 +127,51 @@ class Leaving:
     is_leader: bool = False
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeaderInDoubt:
+    """The opinions of a follower that may have lost its leader, and of the other members that have answered."""
+
+    own: LeaderOpinion
+    others: tuple[LeaderOpinion, ...] = ()
+    members: int
+    connected: frozenset[str]
+    """The other members that a vote request would reach. The server does not repeat one."""
+    version: str
+    """The version of the member's server."""
+    is_paused: bool = False
+
+    @property
+    def voters(self) -> list[LeaderOpinion]:
+        """The other members that have lost the same leader. It may be this member, whose server has restarted."""
+        own = self.own
+        alike = (one for one in self.others if (one.cid, one.term) == (own.cid, own.term))
+        alike = (one for one in alike if one.address in self.connected)
+        if not own.leader:
+            return [one for one in alike if one.leader == own.address]
+        return [one for one in alike if one.leader == own.leader and one.is_leader_dead and own.is_leader_dead]
+
+    @property
+    def has_majority(self) -> bool:
+        """Whether this member and its voters could elect a leader."""
+        return bool(self.voters) and 1 + len(self.voters) >= majority(self.members)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SilentLeaderReplaced:
+    """The member has a new leader, and the host of the former one does not respond."""
+
+    address: str
+    """That host's IP address."""
+    is_paused: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class RecoveryRequested:
     """An operator has requested that this copy become a new cluster."""
 
 
-Observation = Joining | Disk | File | Consistency | History | Membership | Leaving | RecoveryRequested
+Succession = LeaderInDoubt | SilentLeaderReplaced
+Observation = Joining | Disk | File | Consistency | History | Membership | Leaving | Succession | RecoveryRequested
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,8 +197,6 @@ def decide_member(seen: Observation, memory: Memory, now_s: float) -> Decision:
         case Joining():  # OVS 3.1.0 can get stuck (fixed by af5a99737 in 3.1.5)
             stuck_s = memory.join_stuck_s + seen.has_leader * seen.since_last_s if seen.is_waiting else 0.0
             return _when(seen.is_waiting and seen.has_leader, Action.RETRY_JOIN), replace(memory, join_stuck_s=stuck_s)
-        case Disk():
-            return _when(bool(seen.trouble) and seen.is_running, Action.STOP_WRITING), memory
         case File():
             return _by_file(seen, memory, now_s)
         case Consistency():
@@ -166,8 +209,32 @@ def decide_member(seen: Observation, memory: Memory, now_s: float) -> Decision:
             return _when(is_removed, Action.REJOIN), replace(memory, times_removed=times)
         case Leaving():
             return _by_leaving(seen, memory)
+        case _:
+            return _without_memory(seen), memory
+
+
+def _without_memory(seen: Disk | Succession | RecoveryRequested) -> tuple[Action, ...]:
+    match seen:
+        case Disk():
+            return _when(bool(seen.trouble) and seen.is_running, Action.STOP_WRITING)
+        case LeaderInDoubt():
+            return _when(_should_stand(seen), Action.STAND_FOR_ELECTION)
+        case SilentLeaderReplaced():
+            return _when(not seen.is_paused, Action.ABORT_CONNECTIONS)
         case RecoveryRequested():
-            return (Action.RECOVER,), memory
+            return (Action.RECOVER,)
+
+
+def _should_stand(seen: LeaderInDoubt) -> bool:
+    """Return whether this member can expect to win. A failed election is worse than none: it restarts the timers."""
+    own, release = seen.own, ".".join(seen.version.split(".")[:2])
+    opinions = (one for one in (own, *seen.others) if one.cid == own.cid)
+    has_election_begun = any(one.is_outdated or one.term > own.term for one in opinions)
+    if seen.is_paused or release not in EARLY_ELECTION_RELEASES or has_election_begun or not seen.has_majority:
+        return False
+    if not own.leader:  # the others find the port open again, so none of them stands
+        return not own.is_inconsistent and all(one.log_end <= own.log_end for one in seen.voters)
+    return own == max(own, *seen.voters, key=lambda one: (one.log_end, not one.is_inconsistent, one.address))
 
 
 def _by_file(seen: File, memory: Memory, now_s: float) -> Decision:

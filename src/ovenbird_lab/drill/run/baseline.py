@@ -34,8 +34,8 @@ class Baseline:
         self.detect_limit_ms = float(bfd.detect_ms) if same_timers else STOCK_DETECT_MS
         self._timers = {"min_rx": bfd.min_rx_ms, "min_tx": bfd.min_tx_ms, "mult": bfd.mult} if same_timers else {}
 
-    def begin(self) -> None:
-        """Stop every agent, then set the BFD timers."""
+    def stop_agents(self) -> None:
+        """Stop every agent."""
         agents = [node.pids().get("agent") for node in self.lab.nodes.values() if node.is_up]
         for agent in agents:
             if agent is not None:
@@ -43,6 +43,10 @@ class Baseline:
         for agent in agents:
             if agent is not None and not agent.wait_gone(timeout_s=10):
                 agent.signal(signal.SIGKILL)
+
+    def begin(self) -> None:
+        """Stop every agent, then set the BFD timers."""
+        self.stop_agents()
         central = next(
             node for node in self.lab.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles and node.is_up
         )
