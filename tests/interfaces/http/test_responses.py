@@ -201,6 +201,7 @@ def test_responses_match_their_schemas(tmp_path: Path) -> None:
         use_access(site)
         use_clients(site)
         read_everything(site)
+        assert not site.api.get("/v1/databases/nb/leader")["is_silent"]
         acknowledge_loss(site)
         site.api.post("/v1/pause", {"reason": "a test"})
         site.api.get("/v1/status")
