@@ -15,6 +15,11 @@ def as_numbers(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in parts) if all(part.isascii() and part.isdigit() for part in parts) else ()
 
 
+def release_of(version: str) -> str:
+    """Return 23.03 for 23.03.1; "" for an invalid version."""
+    return ".".join(version.split(".")[:2]) if len(as_numbers(version)) >= 2 else ""
+
+
 def is_older(one: str, other: str) -> bool:
     """Whether a version is known to be older than another one."""
     return bool(one and other) and as_numbers(one) < as_numbers(other)

@@ -13,8 +13,8 @@ from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
-from ovenbird.model.reports.raft_status import RaftStatus, parse_raft_status
-from ovenbird_lab.lab.faults import Kill, Partition
+from ovenbird.model.reports.raft_status import RaftStatus
+from ovenbird_lab.lab.faults import Kill, Partition, database_file
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
@@ -38,8 +38,7 @@ class ApiWriter:
 
 
 def raft_status(node: Node, database: Database = Database.OVENBIRD) -> RaftStatus:
-    control = f"{Layout().database_run(database)}.ctl"
-    return parse_raft_status(node.run(["ovs-appctl", "-t", control, "cluster/status", database.value]).stdout)
+    return database_file.raft_status(node, database.short) or RaftStatus()
 
 
 def leader_of(lab: Lab) -> str:

@@ -18,7 +18,7 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import AccessReport
 from ovenbird.model.reports.heartbeat import is_reporting
-from ovenbird.model.versions import as_numbers
+from ovenbird.model.versions import as_numbers, release_of
 from ovenbird.operations.access.certificates import reported_certificates
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.admission.host_addresses import host_addresses
@@ -48,7 +48,7 @@ from ovenbird.plan.diagnosis.upstream_faults import upstream_findings
 from ovenbird.plan.diagnosis.yielding import yield_findings
 from ovenbird.plan.diagnosis.zones import zone_findings
 from ovenbird.plan.northbound.foreign_addresses import foreign_addresses
-from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts, release_of
+from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts
 from ovenbird.plan.operations.vlan_tags import endangered_tags
 from ovenbird.plan.status.impact.autonomy import central_dependencies
 

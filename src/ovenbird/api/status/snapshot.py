@@ -127,7 +127,7 @@ class Observer:
             views = await reprobe_slow_members(views, service.cluster, {service.node, *alive})
         views = await with_raft_membership(views, service.cluster, own)
         (seen, why), learned = await asyncio.gather(self._southbound(views), self._learned.counts())
-        settings = await self._setting_warnings()
+        settings = await self._setting_warnings() if service.nb.synced else []
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}

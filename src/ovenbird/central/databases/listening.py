@@ -10,12 +10,12 @@ This module must never disconnect a client unnecessarily, nor write to a replica
 
 import json
 import logging
-import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from ovenbird.install.programs import version_in
 from ovenbird.model.cluster import Access, Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.records.clients import PORTS, DatabaseClient, probe_ms
@@ -39,7 +39,6 @@ CHASSIS_PROBE_MS = MAX_TIMER_MS // 2
 If it is disconnected meanwhile, its next commit fails, and it computes everything again.
 """
 ANOTHER_DSCP = {0: 48, 48: 0}
-_VERSION = re.compile(r"\d+(\.\d+)+")
 
 _log = logging.getLogger(__name__)
 
@@ -178,8 +177,7 @@ def _dscp(version: str, listener: Listener) -> str:
     A server applies a new role to a listener from its command line only when it reopens the socket, which it does when
     the DSCP value changes.
     """
-    found = _VERSION.search(version)
-    there = listener_dscp(found[0] if found else "")
+    there = listener_dscp(version_in(version))
     return str(ANOTHER_DSCP[there] if listener.role else there)
 
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from ovenbird.central.raft.leader_probe import PROBE_S, SILENT_PROBES, accepts_connections, examine_leader
 from ovenbird.central.raft.watchers import Report
+from ovenbird.install.programs import version_in
 from ovenbird.model.cluster import JOIN_PORT, Cluster, Database
 from ovenbird.model.lenient_json import from_json
 from ovenbird.model.reports.raft_status import LeaderOpinion, RaftStatus
@@ -97,7 +98,7 @@ class EarlyElection:
             own = await examine_leader(self.status, self.is_inconsistent)
             if own.leader and not own.is_leader_dead:
                 return
-            version = (await daemon.appctl(self.server.spec, "version")).split("(Open vSwitch) ")[-1].strip()
+            version = version_in(await daemon.appctl(self.server.spec, "version"))
             connected = _connected(self.latest())
             seen = LeaderInDoubt(own=own, members=len(status.members), connected=connected, version=version)
             seen = seen if own.is_outdated else await _with_answers(seen, questions)
@@ -105,6 +106,7 @@ class EarlyElection:
             for question in questions:
                 question.cancel()
         await report(replace(seen, is_paused=repair_pause.is_active))
+        # Also after a refusal, the wait brings `latest` up to date, so that the new leader is probed at once.
         if own.is_leader_dead and await self._finds_successor(own) and own.is_silent:
             await report(SilentLeaderReplaced(address=parse_remote(own.leader).host, is_paused=repair_pause.is_active))
 
@@ -128,7 +130,7 @@ class EarlyElection:
 
         Raises `OvsdbError` or `OSError`.
         """
-        request = {"cluster": own.cid, "to": (await self.status()).sid, "from": str(uuid.uuid4()), "term": own.term}
+        request = {"cluster": own.cid, "to": self.latest().sid, "from": str(uuid.uuid4()), "term": own.term}
         async with asyncio.timeout(ANSWER_S):
             _, writer = await open_streams(parse_remote(own.address), tls_of(self.cluster()))
             with closing(writer):

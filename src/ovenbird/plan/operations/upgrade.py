@@ -17,7 +17,7 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.problems import first_few
 from ovenbird.model.records.upgrade import Upgrading
 from ovenbird.model.reports.facts import MEMBER, HostFacts
-from ovenbird.model.versions import as_numbers, is_older
+from ovenbird.model.versions import as_numbers, is_older, release_of
 
 OVN, OVS = "ovn", "ovs"
 """Packages as agents name them in `HostFacts.versions`."""
@@ -25,11 +25,6 @@ TESTED_UPGRADES = {"23.03": "25.03"}
 """Rolling upgrades that OVN does not support, but that passed Ovenbird's upgrade test."""
 STARTING_S = 60.0
 """How long NB and SB wait for a central host that is starting. No ovn-northd runs until they are converted."""
-
-
-def release_of(version: str) -> str:
-    """Return 23.03 for 23.03.1; "" for an invalid version."""
-    return ".".join(version.split(".")[:2]) if len(as_numbers(version)) >= 2 else ""
 
 
 def next_lts(release: str) -> str:

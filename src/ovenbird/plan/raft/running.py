@@ -9,6 +9,7 @@ from enum import Enum
 
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
 from ovenbird.model.reports.raft_status import LeaderOpinion
+from ovenbird.model.versions import release_of
 from ovenbird.plan.raft.quorum import majority
 
 CONFIRMATIONS = 3
@@ -227,7 +228,7 @@ def _without_memory(seen: Disk | Succession | RecoveryRequested) -> tuple[Action
 
 def _should_stand(seen: LeaderInDoubt) -> bool:
     """Return whether this member can expect to win. A failed election is worse than none: it restarts the timers."""
-    own, release = seen.own, ".".join(seen.version.split(".")[:2])
+    own, release = seen.own, release_of(seen.version)
     opinions = (one for one in (own, *seen.others) if one.cid == own.cid)
     has_election_begun = any(one.is_outdated or one.term > own.term for one in opinions)
     if seen.is_paused or release not in EARLY_ELECTION_RELEASES or has_election_begun or not seen.has_majority:
