@@ -1,8 +1,8 @@
 """Benchmark: the outage when the gateway that has all routers of a site fails or is drained.
 
     ours  With the agents and the controller.
-    peer  Stock OVN: the same lab with the agents stopped. Both have BFD at 200 ms x 3. It has no drain, and fails
-          over only after a power loss.
+    peer  Stock OVN: the same lab with the agents stopped. Both have BFD at 200 ms x 3. It fails over only
+          after a power loss. Its drain is one transaction that lowers the gateway's priorities.
 
 The outage is the longest gap in the pings from and to workloads behind a sample of the routers. The events take turns.
 The pauses of a switch are no fault of the gateway, and must cost no more than with stock OVN.
@@ -23,6 +23,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.line import Goal, print_line
@@ -32,12 +33,13 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.host.gateways.takeover.standby import PREPARED
-from ovenbird.model.cluster import Role
+from ovenbird.model.cluster import Database, Role
 from ovenbird.process.procfs import main_ticks
+from ovenbird.process.system.keys import command_options
 from ovenbird_lab.drill.guarantees.ordinary.events import external_pause, underlay_pause
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
-from ovenbird_lab.drill.record.outage import largest
+from ovenbird_lab.drill.record.outage import largest, loss
 from ovenbird_lab.drill.run.baseline import Baseline
 from ovenbird_lab.lab.faults import FlowsLost, LinkDown, NextHopCut, Partition, heal
 from ovenbird_lab.lab.lab import Lab, remove
@@ -181,6 +183,10 @@ def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) 
         watched_ns = time.time_ns() + AFTERMATH_S * 10**9
         eventually_sync(lambda: is_flowing_since(watched_ns), within_s=120)
         ended_ns, records = time.time_ns(), load.stop()[0]
+    print(
+        f"packets were lost for {max(loss(one, event_ns, ended_ns - 10**9).ms for one in records):.0f} ms",
+        file=sys.stderr,
+    )
     return round(max(largest(one, event_ns, ended_ns).ms for one in records))
 
 
@@ -208,6 +214,15 @@ def _require_all_routers(lab: Lab, gateway: str) -> None:
     assert counts[gateway] == sum(counts.values()), f"routers have left {gateway}: {counts}"
 
 
+def _lower_priorities(lab: Lab, gateway: str) -> None:
+    nbctl = ["ovn-nbctl", *command_options(lab.spec.cluster(), Database.NB)]
+    central = next(node for node in lab.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles)
+    found = central.run([*nbctl, "--bare", "--columns=_uuid", "find", "HA_Chassis", f"chassis_name={gateway}"])
+    commands = (("--", "set", "HA_Chassis", row, "priority=0") for row in found.stdout.split())
+    done = central.run([*nbctl, *chain.from_iterable(commands)])
+    assert done.ok, found.stderr + done.stderr
+
+
 def _stop_agents(lab: Lab, _gateway: str) -> None:
     Baseline(lab, same_timers=True).begin()
 
@@ -218,6 +233,7 @@ EVENTS = {
     "stock-power": Event(before=_stop_agents),
     "uplink": Event(happen=_cut_uplink),
     "drain": Event(happen=drain, after=undrain),
+    "stock-drain": Event(before=_stop_agents, happen=_lower_priorities),
     "next-hop": Event(happen=lambda lab, gateway: NextHopCut(lab=lab, node=gateway).inject()),
     "cut-from-hosts": Event(happen=_cut_from_hosts),
     "flows": Event(happen=lambda lab, gateway: FlowsLost(lab=lab, node=gateway).inject()),

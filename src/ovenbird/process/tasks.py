@@ -33,13 +33,13 @@ async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> Non
             group.create_task(loop())
 
 
-async def first_of(*works: Awaitable[object]) -> None:
-    """Wait until one of them ends, cancel the others, and raise its error if it has one."""
+async def first_of[T](*works: Awaitable[T]) -> T:
+    """Wait until one of them ends, cancel the others, and return its result or raise its error."""
     running = [asyncio.ensure_future(work) for work in works]
     try:
         ended, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
-        for each in ended:
-            each.result()
+        results = [each.result() for each in running if each in ended]
+        return results[0]
     finally:
         for each in running:
             each.cancel()

@@ -231,3 +231,14 @@ def test_recent_addresses_are_announced_again_after_the_previous_gateway_release
     schedule.restart_recent(200.4)
     assert schedule.due(200.4) == [new]
     assert schedule.next_s == 200.4 + OFFSETS_S[1]
+
+
+def test_address_of_a_slow_planned_move_is_announced_again_too() -> None:
+    schedule, moved = Schedule(), one()
+    schedule.set_addresses(frozenset({moved}), 100.0)
+    now_s = 100.0 + 2 * RECENT_S
+    schedule.due(now_s)
+    schedule.restart_recent(now_s, {"0a:00:00:00:00:ff"})
+    assert schedule.due(now_s) == []
+    schedule.restart_recent(now_s, {moved.mac})
+    assert schedule.due(now_s) == [moved]

@@ -74,10 +74,12 @@ async def test_active_gateway_gets_top_priority_after_failover_and_fails_back_wh
 async def test_drained_gateway_has_lowest_priority_also_for_the_next_controller(
     dbs: Databases, service: ControllerService, chassis: Chassis
 ) -> None:
+    await begin_nb(service)
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     assert [order(service, name)[0] for name in ("r1", "r2")] == ["g1", "g2"]
     for router, gateway in (("r1", "g1"), ("r2", "g2")):
         await chassis.claim(BINDING.format(router), gateway)
+        await chassis.confirm(gateway, AHEAD)
     operations = GatewayOperations(service)
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
     expected = (Move("r1", "g1", "g2"),)
@@ -256,6 +258,32 @@ async def test_handover_holds_the_old_gateway_and_the_senders_until_each_step_is
 
     await eventually(is_asked_for_silence, within_s=15)
     assert set(asked) == {gateway}, "g1 has not confirmed that it stopped announcing"
+    await say(service, "silent", gateway)
+    await eventually(lambda: not asked, within_s=15)
+
+
+async def test_senders_are_resumed_when_the_pause_of_the_old_gateway_has_ended(
+    service: ControllerService, chassis: Chassis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(planned_move, "PAUSE_TIMEOUT_S", 30.0)
+    monkeypatch.setattr(planned_move, "CLAIM_TIMEOUT_S", 60.0)
+    await begin_nb(service)
+    await chassis.register("h1")
+    await chassis.report("h1")
+    await chassis.refer("r1", "h1")
+    await declare(service, r1="{failback: manual}")
+    await chassis.claim(BINDING.format("r1"), "g1")
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
+    await eventually(lambda: service.gateways.senders(["r1"]) == {"h1"}, within_s=15)
+    await GatewayOperations(service).move("r1", "g2")
+    asked = service.store.state.handovers
+    await eventually(lambda: len(asked) == 2, within_s=15)
+    gateway, host = sorted(asked)
+    await say(service, "held", gateway, host)
+    await ordered(service, "r1", "g2", "g1")
+    await say(service, "silent", host)
+    with pytest.raises(TimeoutError):
+        await service.store.wait_for(lambda: len(asked) < 2, timeout_s=1)
     await say(service, "silent", gateway)
     await eventually(lambda: not asked, within_s=15)
 

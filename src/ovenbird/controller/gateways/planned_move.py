@@ -11,7 +11,8 @@ ready. The move therefore has these steps:
 
 Each step waits for its hosts, so a slow host makes the move longer instead of losing packets. An agent resumes
 automatically after a few seconds. The controller therefore keeps withdrawing the agents' acknowledgments, and each
-withdrawal renews the pause. A host that cannot pause never blocks a move.
+withdrawal renews the pause. If an old gateway resumes nevertheless, the senders follow at once. A host that cannot
+pause never blocks a move.
 """
 
 import asyncio
@@ -34,7 +35,9 @@ from ovenbird.process.tasks import first_of
 PAUSE_TIMEOUT_S = 3.0
 """How long a host may take to confirm its pause. After that, the move continues without it."""
 CLAIM_TIMEOUT_S = 10.0
-"""How long the new gateways may take to claim their ports and confirm their flows."""
+"""How long the new gateways may take to claim their ports."""
+INSTALL_TIMEOUT_S = 20.0
+"""How long they may then take to confirm their flows. They often compute the whole site again first."""
 SWITCH_TIMEOUT_S = 10.0
 """How long the senders may take to confirm that they send to the new gateways."""
 SUPPRESS_TIMEOUT_S = 3.0
@@ -197,7 +200,7 @@ class PlannedMove:
         self, moves: Collection[Move], senders: frozenset[str], began_s: float, pending: list[str]
     ) -> None:
         """Take the steps up to the release of the old gateways, and remove those that succeed from `pending`."""
-        number = await self._wait_for_new_gateways(moves)
+        number = await first_of(self._wait_for_new_gateways(moves), self._wait_for_ended_pause(moves))
         if number is not None:
             pending.remove(NEW_GATEWAYS)
         # Workloads on a new gateway already use it, so waiting would only keep their replies on the old one.
@@ -217,13 +220,19 @@ class PlannedMove:
         A claim alone is not enough, because the router's flows are installed after it.
         """
         try:
-            async with asyncio.timeout(CLAIM_TIMEOUT_S):
-                await self._view.wait_active({move.router: move.after for move in moves}, timeout_s=CLAIM_TIMEOUT_S)
-                number = await self._bump_nb_cfg(CLAIM_TIMEOUT_S)
-                await self._view.wait_confirmed({move.after for move in moves}, number, timeout_s=CLAIM_TIMEOUT_S)
+            await self._view.wait_active({move.router: move.after for move in moves}, timeout_s=CLAIM_TIMEOUT_S)
+            async with asyncio.timeout(INSTALL_TIMEOUT_S):
+                number = await self._bump_nb_cfg(INSTALL_TIMEOUT_S)
+                await self._view.wait_confirmed({move.after for move in moves}, number, timeout_s=INSTALL_TIMEOUT_S)
         except TimeoutError:
             return None
         return number
+
+    async def _wait_for_ended_pause(self, moves: Collection[Move]) -> None:
+        """Return when an old gateway reports that it has resumed, and will therefore drop what the senders send."""
+        old = {(move.before, self._held[move.before]) for move in moves if move.before in self._held}
+        known = self._store.state.handovers
+        await self._store.wait_for(lambda: any(known[each].silent for each in old & known.keys()), timeout_s=math.inf)
 
     async def _wait_for_senders(self, senders: Collection[str], number: int) -> bool:
         """Wait until the senders use the new gateways; return False on timeout."""

@@ -150,12 +150,15 @@ class Announcer:
         owner = self._known[address]
         return "" if owner.is_distributed else owner.port
 
-    def repeat(self) -> None:
-        """Restart the announcements of recently acquired addresses, now that the previous gateway has released them."""
-        self._schedule.restart_recent(time.monotonic())
+    def repeat(self, moved: Collection[str]) -> None:
+        """Restart the announcements of recently acquired addresses, now that the previous gateway has released them.
+
+        The MAC addresses in `moved` count as recent however long their move has taken.
+        """
+        self._schedule.restart_recent(time.monotonic(), moved)
         for pacer in self._pacers.values():
             pacer.hurry()
-        self._confirmation.reconfirm()
+        self._confirmation.reconfirm(moved)
         self._woken.set()
 
     async def run(self, routed: Routed | None = None) -> None:

@@ -72,9 +72,9 @@ class NextHopConfirmation:
         if self._claims.set_served(served, self._lost_s, time.monotonic(), int(1000 * time.time())):
             self._chassis.news.set()
 
-    def reconfirm(self) -> None:
+    def reconfirm(self, moved: Collection[str]) -> None:
         """Confirm recently acquired addresses again, because the previous gateway has only now released them."""
-        self._claims.reconfirm(time.monotonic(), RECENT_S)
+        self._claims.reconfirm(time.monotonic(), RECENT_S, moved)
 
     def is_urgent(self, one: Announcement, now_s: float) -> bool:
         """Return whether an address' request goes out regardless of the budget."""

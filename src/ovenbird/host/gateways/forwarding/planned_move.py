@@ -37,7 +37,7 @@ class MoveRequests:
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        await run_together(self._watch, self._acknowledge)
+        await run_together(self._watch, self._acknowledge, self._report_ended_pauses)
 
     async def _watch(self) -> None:
         others, steps, senders = set[str](), set[tuple[str, str]](), 0
@@ -51,11 +51,11 @@ class MoveRequests:
                 earlier = set(rows) if earlier is None else earlier  # requests from before this agent started
                 before, others = others, {uuid for uuid, row in rows.items() if row["gateway"] != self._name}
                 # An old gateway with workloads may resume before its confirmation arrives, so the request counts too.
-                known = steps
-                steps = {(one, step) for one in others for step in ("silence", "silent") if rows[one][step]}
+                known, silenced = steps, {one for one in others if rows[one]["silence"]}
+                steps = {(one, step) for one in silenced for step in ("silence", "silent") if rows[one][step]}
                 if self._announcer is not None and (before - others or steps - known):
                     senders = 0
-                    self._announcer.repeat()
+                    self._announcer.repeat({mac for one in silenced for mac in rows[one]["silence"]})
                 for uuid in others - before:  # a paused gateway may have workloads too
                     senders = rows[uuid]["request"]
                 ours = ((rows[uuid]["request"], uuid) for uuid in rows.keys() - others - earlier)
@@ -81,6 +81,15 @@ class MoveRequests:
             row, columns, self._due = self._row, self._due, set()
             if columns:
                 await self._write(row, columns)
+
+    async def _report_ended_pauses(self) -> None:
+        """Set `silent` unasked if a pause ends early, so that the controller does not keep the senders paused."""
+        while True:
+            await self._forwarding.until(lambda decision: decision.has_answered_move)
+            row = self._row
+            await self._forwarding.until(lambda decision: not decision.has_answered_move)
+            if row == self._row and not self._forwarding.seen.requests.silence:
+                await self._write(row, {"silent"})
 
     async def _write(self, row: str, columns: set[str]) -> None:
         if self._announcer is not None:

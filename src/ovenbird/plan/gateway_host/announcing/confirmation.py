@@ -143,10 +143,10 @@ class Claims:
         """The MAC addresses that the upstream router has not confirmed yet."""
         return frozenset(mac for mac, claim in self._claims.items() if claim.is_open)
 
-    def reconfirm(self, now_s: float, recent_s: float) -> None:
-        """Reopen recent claims, because a reply from the previous gateway may have redirected a switch."""
-        for claim in self._claims.values():
-            if now_s - claim.taken_s <= recent_s:
+    def reconfirm(self, now_s: float, recent_s: float, moved: Collection[str] = ()) -> None:
+        """Reopen recent claims and those of `moved`: a reply from the previous gateway may have redirected a switch."""
+        for mac, claim in self._claims.items():
+            if now_s - claim.taken_s <= recent_s or mac in moved:
                 claim.reopened_s = now_s
 
     def awaited_physnets(self, now_s: float) -> frozenset[str]:

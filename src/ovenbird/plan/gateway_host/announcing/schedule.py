@@ -27,7 +27,7 @@ A gateway that becomes isolated loses its peers one at a time, briefly takes ove
 them, and then stops. Upstream traffic would be blackholed.
 """
 RECENT_S = 5.0
-"""Longer than a gateway may keep forwarding for an address that it lost in a planned move."""
+"""How long an address counts as new. Its previous gateway may still forward for it in that time."""
 _MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}$", re.IGNORECASE)
 _RESIDENT = re.compile(r'is_chassis_resident\("(.+)"\)')
 
@@ -204,9 +204,9 @@ class Schedule:
         acquired = self._progress.items()
         return frozenset(address for address, progress in acquired if now_s - progress.since_s <= RECENT_S)
 
-    def restart_recent(self, now_s: float) -> None:
-        """Restart the schedule of the recently acquired addresses."""
-        for address in self.recent(now_s):
+    def restart_recent(self, now_s: float, moved: Collection[str] = ()) -> None:
+        """Restart the schedule of the recently acquired addresses, and of those with a MAC address in `moved`."""
+        for address in self.recent(now_s).union(address for address in self._progress if address.mac in moved):
             self._progress[address] = _Progress(now_s, now_s)
 
     def send_now(self, now_s: float, only: Collection[Announcement] | None = None) -> None:
