@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import replace
 from functools import cache, partial
 from typing import cast
 
@@ -32,7 +31,6 @@ from ovenbird.api.gateways.schemas import Drain, Drained, GatewayHistory, Gatewa
 from ovenbird.api.hosts.backup_hosts import restore_hosts_calls
 from ovenbird.api.hosts.bundle_logs import log_calls
 from ovenbird.api.hosts.drain import switch_off_json
-from ovenbird.api.hosts.endpoints import check_endpoints
 from ovenbird.api.hosts.hosts import host_routes, leave, loss_json
 from ovenbird.api.hosts.join import join_calls
 from ovenbird.api.hosts.upgrade import upgrade_calls
@@ -43,23 +41,20 @@ from ovenbird.api.http.replies import DryRunOnly, Empty
 from ovenbird.api.ipsec.routes import ipsec_routes
 from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
 from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
-from ovenbird.api.objects.address_conflicts import FreeAddresses
+from ovenbird.api.objects.changes import Changes
 from ovenbird.api.objects.foreign import describe_foreign
 from ovenbird.api.objects.lists import ObjectLists
 from ovenbird.api.objects.objects import (
     describe_object,
     outcome_response,
-    parse_files,
     progress_json,
 )
 from ovenbird.api.objects.rollback import history_calls
 from ovenbird.api.objects.rollback_and_restore import restore, state_from_rows
 from ovenbird.api.objects.schemas import (
-    Apply,
     Attach,
     Attachment,
     Attachments,
-    Delete,
     ForeignObject,
     Guests,
     ObjectDetails,
@@ -79,17 +74,12 @@ from ovenbird.api.status.schemas import Status
 from ovenbird.controller.gateways.operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.event_log import Requester, current_requester
-from ovenbird.controller.store.proposals import Guard
-from ovenbird.controller.store.state import DeclaredState
 from ovenbird.model.errors import UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.manifests.schema import json_schema
 from ovenbird.model.objects.kinds import KINDS, Key
-from ovenbird.operations.databases.raft_members import RaftMembers
-from ovenbird.operations.guards import without_conflicts
-from ovenbird.operations.workload_guards import WorkloadWarnings, guarded, reported_interfaces, require_no_guest
-from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
-from ovenbird.plan.objects.change import Admission
+from ovenbird.operations.workload_guards import require_no_guest
+from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.process.background import READING, lane_of_change
 
@@ -110,34 +100,8 @@ class Api:
         self._store = service.store
         self._lists = ObjectLists(service)
         self._manifest_schema = cache(json_schema)
-        self._addresses = FreeAddresses(service.store)
         self._reporter = monitors.reporter
         self._gateways = GatewayOperations(service)
-        self._members = RaftMembers(service, monitors.reporter.layout)
-
-    async def apply(self, request: Request, body: Apply) -> JsonResponse[Outcome]:
-        """Create or update the objects in manifests, all in one transaction."""
-        dry_run, force = body.dry_run, body.force
-        lane = lane_of_change(dry_run=body.dry_run)
-        documents = await lane.run(parse_files, body.documents)
-        quorum_warnings = await self._members.check_roles(documents)
-        interfaces = None if force else reported_interfaces(self._service)
-        apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
-        workloads = WorkloadWarnings(self._service)
-
-        def checked(guard: Guard | None) -> Guard:
-            return workloads.after(_authorized(without_conflicts(self._service, guard)))
-
-        if not force:
-            await check_endpoints(self._service, documents, partial(apply, dry_run=True, guard=_authorized(None)))
-        if not dry_run and (leaving := [host for _, host in self._members.losing_members(documents)]):
-            await apply(dry_run=True, guard=_authorized(None))
-            await self._members.transfer_leadership(*leaving)
-        outcome = await self._addresses.probing(
-            lambda probed: guarded(self._service, lambda guard: apply(guard=checked(guard), probed=probed), force=force)
-        )
-        warnings = (*outcome.warnings, *quorum_warnings, *workloads.found())
-        return await lane.run(outcome_response, replace(outcome, warnings=warnings))
 
     async def restore(self, request: Request, body: Restore) -> JsonResponse[Outcome]:
         """Restore objects and attachments from the rows of the Ovenbird database in a backup.
@@ -153,15 +117,6 @@ class Api:
         outcome = await restore(
             self._service, backup_state, dict(body.southbound), **origin, dry_run=body.dry_run, force=body.force
         )
-        return await lane.run(outcome_response, outcome)
-
-    async def delete(self, request: Request, body: Delete) -> JsonResponse[Outcome]:
-        """Delete objects. The request has either `objects` or `documents`."""
-        lane = lane_of_change(dry_run=body.dry_run)
-        documents = await lane.run(parse_files, body.documents)
-        keys = [Key(each.kind, each.name) for each in body.objects] + [each.key for each in documents]
-        delete = partial(self._store.delete, keys, dry_run=body.dry_run, detach=body.detach)
-        outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
         return await lane.run(outcome_response, outcome)
 
     async def objects(self, request: Request, query: ObjectFilter) -> JsonResponse[Objects]:
@@ -298,13 +253,13 @@ class Api:
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     """Return all endpoints that a central host serves on its Unix socket."""
     api, layout, events = Api(service, monitors), monitors.reporter.layout, EventCalls(service)
-    one, tracer = "/v1/objects/{kind}/{name}", Tracer(service, layout)
+    one, tracer, changes = "/v1/objects/{kind}/{name}", Tracer(service, layout), Changes(service, layout)
     get = partial(Call, right=Permission.READ, timeout_s=READ_S)
     post = partial(Call, right=Permission.OPERATE, timeout_s=WRITE_S, method="POST")
     calls = [
-        post("/v1/apply", api.apply),
+        post("/v1/apply", changes.apply),
         post("/v1/restore", api.restore),
-        post("/v1/delete", api.delete),
+        post("/v1/delete", changes.delete),
         get("/v1/objects", api.objects),
         get(one, api.one_object),
         get("/v1/foreign/{kind}/{name}", api.foreign_object),
@@ -389,20 +344,6 @@ def _with_local_user(call: Call) -> Route:
         return await call.respond(request)
 
     return Route(call.path, asked, methods=list(call.methods or ()))
-
-
-def _authorized(guard: Guard | None) -> Guard | None:
-    """Return a guard that first checks the permissions of a remote user, which `force` does not override."""
-    by = current_requester.get()
-    if by is None or not by.address:
-        return guard
-
-    def check(admission: Admission, state: DeclaredState) -> None:
-        check_remote(admission.changes)
-        if guard is not None:
-            guard(admission, state)
-
-    return check
 
 
 def _kind(text: str) -> str:

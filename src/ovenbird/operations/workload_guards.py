@@ -15,7 +15,6 @@ from ovenbird.plan.workloads.disruptions import disruptions_of
 from ovenbird.plan.workloads.guard import OVERRIDE, Disruptions, attach_refusal, change_refusal
 from ovenbird.plan.workloads.inventory import WorkloadInventory
 from ovenbird.plan.workloads.warnings import (
-    Outdated,
     foreign_mtu_warnings,
     guest_warnings,
     newly_tracked,
@@ -82,36 +81,22 @@ async def guarded_join(service: ControllerService, host: str, join: Callable[[Gu
     await guarded(service, join, force=is_down, override=override)
 
 
-class WorkloadWarnings:
-    """Collects the warnings about running workloads for one apply, forced or not."""
+def with_workload_warnings(service: ControllerService, guard: Guard) -> Guard:
+    """Return a guard that runs another one, and then warns about running workloads, in a forced change too."""
 
-    def __init__(self, service: ControllerService) -> None:
-        self._service = service
-        self._ports: dict[str, str] = {}
-        self._outdated: tuple[Outdated, ...] = ()
-        self._lowered_mtu = 0
-
-    def after(self, guard: Guard | None) -> Guard:
-        """Return a guard that runs another one, and then inspects the change."""
-
-        def inspect(admission: Admission, state: DeclaredState) -> None:
-            if guard is not None:
-                guard(admission, state)
-            old = state.inventory
-            self._ports = newly_tracked(admission, old)
-            mtu = self._service.cluster.underlay_mtu
-            self._outdated = tuple(outdated_settings(admission, old, mtu))
-            self._lowered_mtu = new if (new := new_underlay_mtu(admission.effective, mtu)) < mtu else 0
-
-        return inspect
-
-    def found(self) -> tuple[Problem, ...]:
-        """Return the warnings about the change that was inspected last."""
-        if not (self._ports or self._outdated or self._lowered_mtu):
+    def inspect(admission: Admission, state: DeclaredState) -> tuple[Problem, ...]:
+        guard(admission, state)
+        mtu = service.cluster.underlay_mtu
+        ports = newly_tracked(admission, state.inventory)
+        outdated = tuple(outdated_settings(admission, state.inventory, mtu))
+        new_mtu = new_underlay_mtu(admission.effective, mtu)
+        if not (ports or outdated or new_mtu < mtu):
             return ()
-        running = self._service.running.now()
-        foreign = foreign_mtu_warnings(self._lowered_mtu, running) if self._lowered_mtu else ()
-        return (*tracking_warnings(self._ports, running), *guest_warnings(self._outdated, running), *foreign)
+        running = service.running.now()
+        foreign = foreign_mtu_warnings(new_mtu, running) if new_mtu < mtu else ()
+        return (*tracking_warnings(ports, running), *guest_warnings(outdated, running), *foreign)
+
+    return inspect
 
 
 async def require_no_guest(service: ControllerService, port: str, node: str) -> None:

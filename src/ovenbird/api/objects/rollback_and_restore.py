@@ -17,7 +17,7 @@ from ovenbird.model.objects.cluster import ClusterSettings
 from ovenbird.model.records.marks import RESTORED_FROM_MARK
 from ovenbird.model.records.operations import Activity
 from ovenbird.operations.guards import without_conflicts
-from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, WorkloadWarnings, guarded
+from ovenbird.operations.workload_guards import POLL_S, SETTLE_S, guarded, with_workload_warnings
 from ovenbird.process.waiting import async_attempts
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
@@ -105,18 +105,16 @@ async def revert(service: ControllerService, earlier: EarlierState, *, dry_run: 
     async for _ in async_attempts(SETTLE_S, POLL_S):
         if not (guests := _guests(service, earlier.attachments)):
             break
-    workloads = WorkloadWarnings(service)
 
     def checked(guard: Guard | None) -> Guard:
-        return workloads.after(without_conflicts(service, guard, Activity.RESTORE))
+        return with_workload_warnings(service, without_conflicts(service, guard, Activity.RESTORE))
 
-    outcome = await guarded(
+    return await guarded(
         service,
         lambda guard: service.store.revert(earlier, dry_run=dry_run, guests=guests, guard=checked(guard)),
         force=force,
         detaches=True,
     )
-    return replace(outcome, warnings=(*outcome.warnings, *workloads.found()))
 
 
 def _guests(service: ControllerService, attachments: Sequence[AttachmentRecord]) -> dict[str, str]:

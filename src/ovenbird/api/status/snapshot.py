@@ -85,6 +85,7 @@ from ovenbird.plan.status.rules.gateways import (
 from ovenbird.plan.status.rules.hosts import sender_warnings
 from ovenbird.plan.status.rules.operations import unfinished_warnings
 from ovenbird.process.agent_state import stalled_disks, withheld
+from ovenbird.process.shared_runs import SharedRuns
 from ovenbird.process.system.cpu_time import Lateness
 from ovenbird.process.tasks import batches
 
@@ -105,6 +106,7 @@ class Observer:
         self._pacemaker = StatusCache()
         self._learned = LearnedAddresses(service.sb.client)
         self._settings: tuple[object, list[StatusFinding]] = None, []
+        self._settings_search = SharedRuns(self._setting_warnings)
         """A version of NB, and its warnings."""
         service.nb.subscribe(self._on_nb_change)
 
@@ -127,7 +129,7 @@ class Observer:
             views = await reprobe_slow_members(views, service.cluster, {service.node, *alive})
         views = await with_raft_membership(views, service.cluster, own)
         (seen, why), learned = await asyncio.gather(self._southbound(views), self._learned.counts())
-        settings = await self._setting_warnings() if service.nb.synced else []
+        settings = await self._settings_search.result() if service.nb.synced else []
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}

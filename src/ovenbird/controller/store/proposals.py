@@ -76,8 +76,11 @@ def pending_settings(each: AttachmentRecord, view: InventoryView, underlay_mtu: 
     )
 
 
-Guard = Callable[[Admission, DeclaredState], None]
-"""Inspects a change and the state against which it was admitted, and raises to reject it. It runs on the event loop."""
+Guard = Callable[[Admission, DeclaredState], Sequence[Problem] | None]
+"""Inspects a change and the state against which it was admitted. It raises to reject the change, or returns warnings.
+
+It runs on the event loop or in a forked child, so it can read anything, and must change nothing.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +109,8 @@ class ApplyOutcome:
     detached: tuple[AttachmentRecord, ...] = ()
     rollback_to: int | None = None
     """The revision to roll back to in order to undo the changes; None if a rollback cannot undo them."""
+    rendered: Any = None
+    """What a child process has made of the outcome (`controller.store.validation`). `changes` is then empty."""
 
 
 def admitted(

@@ -7,7 +7,8 @@ size. This module must never write to NB.
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Sized
+from dataclasses import replace
 from functools import partial
 from types import TracebackType
 from typing import Any
@@ -27,7 +28,8 @@ from ovenbird.controller.store.proposals import ApplyOutcome, Guard
 from ovenbird.controller.store.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.store.state import DeclaredState, StateChange
 from ovenbird.controller.store.unpacking import unpack_first
-from ovenbird.controller.store.writer import WRITE_TIMEOUT_S, Proposal, Writer
+from ovenbird.controller.store.validation import Large, Validation, Validator, items_of
+from ovenbird.controller.store.writer import BULK_OBJECTS, WRITE_TIMEOUT_S, Proposal, Writer
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.controller.waiting import POLL_S, ChangeNotifier
 from ovenbird.model.cluster import Access, Cluster, Database, Role
@@ -50,7 +52,6 @@ from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.operations.rbac import access_mark
 from ovenbird.plan.status.silence import Reception
-from ovenbird.process.background import lane_of_change
 from ovenbird.process.system.keys import tls_of
 
 _WHOLE_TABLES: Mapping[str, None] = dict.fromkeys(
@@ -105,6 +106,7 @@ class Store:
         )
         self.reception = Reception()
         self._writer = Writer(self)
+        self._validator = Validator()
         self._replica = Replica(self.client, TABLES)
         self.state = DeclaredState()
         self._subscribers: list[Callable[[StateChange], None]] = []
@@ -298,7 +300,7 @@ class Store:
 
     async def apply(
         self,
-        documents: Sequence[Document],
+        documents: Sequence[Document] | Large[Document],
         *,
         dry_run: bool = False,
         joining: Collection[str] = (),
@@ -314,15 +316,16 @@ class Store:
 
         def admit(state: DeclaredState) -> Callable[[], Admission]:
             observed = proposals.Observed(probed=probed, interfaces=interfaces, foreign=self._foreign())
-            check = partial(proposals.admitted, state, self.cluster, documents, joining=joining)
-            return partial(check, capabilities=self._capabilities(), observed=observed)
+            check = partial(proposals.admitted, joining=joining, capabilities=self._capabilities(), observed=observed)
+            return lambda: check(state, self.cluster, items_of(documents))
 
         propose = partial(proposals.propose_objects, dry_run=dry_run)
-        return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(documents), timeout_s=timeout_s)
+        steps = Validation(admit=admit, guard=guard, propose=propose, dry_run=dry_run)
+        return await self._change(steps, documents, timeout_s)
 
     async def delete(
         self,
-        keys: Iterable[Key],
+        keys: Iterable[Key] | Large[Key],
         *,
         dry_run: bool = False,
         detach: bool = False,
@@ -330,13 +333,14 @@ class Store:
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
         """Delete objects atomically. Raises Refused if one is in use, naming the objects that use it."""
-        wanted = tuple(keys)
+        wanted = keys if isinstance(keys, Large) else tuple(keys)
 
         def admit(state: DeclaredState) -> Callable[[], Admission]:
-            return lambda: admit_delete(state.inventory, wanted)  # the thread must hold the snapshot itself
+            return lambda: admit_delete(state.inventory, items_of(wanted))  # the thread must hold the snapshot itself
 
         propose = partial(proposals.propose_deletion, dry_run=dry_run, detach=detach)
-        return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(wanted), timeout_s=timeout_s)
+        steps = Validation(admit=admit, guard=guard, propose=propose, dry_run=dry_run)
+        return await self._change(steps, wanted, timeout_s)
 
     async def revert(
         self,
@@ -354,32 +358,21 @@ class Store:
         propose = partial(
             rollback_and_restore.propose, cluster=self.cluster, earlier=earlier, dry_run=dry_run, guests=guests
         )
-        return await self._change(admit, guard, propose, dry_run=dry_run, objects=len(earlier.objects))
+        steps = Validation(admit=admit, guard=guard, propose=propose, dry_run=dry_run)
+        return await self._change(steps, earlier.objects, WRITE_TIMEOUT_S)
 
-    async def _change(
-        self,
-        admit: Callable[[DeclaredState], Callable[[], Admission]],
-        guard: Guard | None,
-        propose: Callable[[DeclaredState, Admission], Proposal[ApplyOutcome]],
-        *,
-        dry_run: bool,
-        objects: int,
-        timeout_s: float = WRITE_TIMEOUT_S,
-    ) -> ApplyOutcome:
-        """Validate a change against a snapshot, beside the event loop, and commit it.
-
-        `admit` gathers on the loop what is needed from NB, and returns the validation.
-        """
-        lane = lane_of_change(dry_run=dry_run)
-
-        async def validated() -> Proposal[ApplyOutcome]:
-            with self.state.snapshot() as state:
-                admission = await lane.run(admit(state))
-                if guard is not None:
-                    guard(admission, state)
-                return await lane.run(propose, state, admission)
-
-        return await self._writer.write(validated, timeout_s=timeout_s, objects=objects, dry_run=dry_run)
+    async def _change(self, steps: Validation, items: Sized | Large[Any], timeout_s: float) -> ApplyOutcome:
+        """Validate a change of some items beside the event loop, and commit it."""
+        if isinstance(items, Large):
+            steps, objects = replace(steps, render=items.render), 0 if steps.dry_run else BULK_OBJECTS
+        else:
+            objects = len(items)
+        return await self._writer.write(
+            lambda: self._validator.proposal(self.state, steps),
+            timeout_s=timeout_s,
+            objects=objects,
+            dry_run=steps.dry_run,
+        )
 
     async def attach(
         self, port: str, node: str, spec: Mapping[str, Any], *, timeout_s: float = WRITE_TIMEOUT_S

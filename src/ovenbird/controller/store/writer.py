@@ -128,7 +128,9 @@ class Writer:
             if objects >= BULK_OBJECTS:
                 load.begin()
             try:
-                outcome = await _Attempt(self._target, propose, timeout_s, dry_run=dry_run).run()
+                outcome = await _Attempt(
+                    self._target, propose, timeout_s, catches_up=dry_run or objects >= BULK_OBJECTS
+                ).run()
             finally:
                 load.end()
             if (written := unacknowledged.get()) is not None and (copy := self._target.copy) is not None:
@@ -154,10 +156,11 @@ class _Attempt[T]:
     """One write, from its first proposal to its result."""
 
     def __init__(
-        self, target: WriteTarget, propose: Callable[[], Awaitable[Proposal[T]]], timeout_s: float, *, dry_run: bool
+        self, target: WriteTarget, propose: Callable[[], Awaitable[Proposal[T]]], timeout_s: float, *, catches_up: bool
     ) -> None:
         self._target = target
-        self._dry_run = dry_run
+        self._catches_up = catches_up
+        """Whether to catch up with the server before the first proposal."""
         self._propose = propose
         self._clock = asyncio.get_running_loop().time
         self._timeout_s = timeout_s
@@ -177,7 +180,7 @@ class _Attempt[T]:
                 return committed.outcome
             version = self._target.state.version
             # Reports of hosts arrive during a long validation, which would then have to be repeated.
-            if self._dry_run and not self._caught_up and not await self._is_newest(version):
+            if self._catches_up and not self._caught_up and not await self._is_newest(version):
                 continue
             try:
                 proposal = await self._make_proposal()

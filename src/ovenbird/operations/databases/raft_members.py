@@ -6,7 +6,7 @@ must be possible while the Ovenbird database cannot be written.
 
 import asyncio
 import logging
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from uuid import uuid4
 
@@ -82,11 +82,16 @@ class RaftMembers:
             if (host := cluster.host(each.name)) is not None and host.is_central and not cluster.is_active_backup
         ]
 
-    async def check_roles(self, documents: Sequence[Document]) -> tuple[Problem, ...]:
-        """Check documents that take away the role central like removals, and return the quorum checks as warnings."""
+    async def check_roles(
+        self, documents: Sequence[Document], admit: Callable[[], Awaitable[object]]
+    ) -> tuple[Problem, ...]:
+        """Check documents that take away the role central like removals, and return the quorum checks as warnings.
+
+        `admit` raises the errors in the manifests, which come first.
+        """
         if not (losing := self.losing_members(documents)):
             return ()
-        await self._service.store.apply(documents, dry_run=True)  # report errors in the manifests first
+        await admit()
         self._records.check_conflicts(Activity.CHANGE_CENTRALS)
         voters = dict(await self.voters())
         warnings: list[Problem] = []

@@ -1,0 +1,133 @@
+"""The endpoints that apply and delete objects."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import cast
+
+from starlette.requests import Request
+
+from ovenbird.api.hosts.endpoints import check_endpoints
+from ovenbird.api.http.boundary import JsonResponse
+from ovenbird.api.objects.address_conflicts import FreeAddresses
+from ovenbird.api.objects.objects import outcome_response, parse_files
+from ovenbird.api.objects.schemas import Apply, Delete, File, Outcome
+from ovenbird.controller.service import ControllerService
+from ovenbird.controller.store.event_log import current_requester
+from ovenbird.controller.store.proposals import ApplyOutcome, Guard
+from ovenbird.controller.store.state import DeclaredState
+from ovenbird.controller.store.validation import Large
+from ovenbird.model.errors import Problem
+from ovenbird.model.layout import Layout
+from ovenbird.model.manifests.documents import Document
+from ovenbird.model.objects.kinds import Key
+from ovenbird.operations.databases.raft_members import RaftMembers
+from ovenbird.operations.guards import without_conflicts
+from ovenbird.operations.workload_guards import guarded, reported_interfaces, with_workload_warnings
+from ovenbird.plan.admission.hosts import check_remote
+from ovenbird.plan.objects.change import Admission
+from ovenbird.process.background import lane_of_change
+
+LARGE_TEXT, LARGE_KEYS = 128 * 1024, 1000
+"""A request with more characters of manifests, or more names, is validated in a child process."""
+
+
+class _HasHosts(Exception):
+    """Large manifests declare hosts, whose checks need the agent's connections."""
+
+    def __init__(self, hosts: Sequence[Document]) -> None:
+        self.hosts = hosts
+
+
+class Changes:
+    """Handlers of the requests that change objects."""
+
+    def __init__(self, service: ControllerService, layout: Layout) -> None:
+        self._service = service
+        self._addresses = FreeAddresses(service.store)
+        self._members = RaftMembers(service, layout)
+
+    async def apply(self, request: Request, body: Apply) -> JsonResponse[Outcome]:
+        """Create or update the objects in manifests, all in one transaction."""
+        if not _is_large(body.documents):
+            documents = await lane_of_change(dry_run=body.dry_run).run(parse_files, body.documents)
+            return await self._apply(body, documents, is_large=False)
+        try:
+            return await self._apply(body, (), is_large=True)
+        except _HasHosts as found:
+            hosts = found.hosts
+        return await self._apply(body, hosts, is_large=True)
+
+    async def _apply(self, body: Apply, known: Sequence[Document], *, is_large: bool) -> JsonResponse[Outcome]:
+        """Apply a request. `known` has all its documents, or only the hosts if it is large."""
+        service, force = self._service, body.force
+        quorum_warnings: tuple[Problem, ...] = ()
+
+        def respond(outcome: ApplyOutcome) -> JsonResponse[Outcome]:
+            return outcome_response(replace(outcome, warnings=(*outcome.warnings, *quorum_warnings)))
+
+        def checked(guard: Guard | None) -> Guard:
+            return with_workload_warnings(service, without_conflicts(service, guard))
+
+        documents = Large(partial(_read_large, body.documents, known), respond) if is_large else known
+        quorum_warnings = await self._members.check_roles(known, partial(service.store.apply, documents, dry_run=True))
+        interfaces = None if force else reported_interfaces(service)
+        apply = partial(service.store.apply, documents, dry_run=body.dry_run, interfaces=interfaces)
+        if not force:
+            await check_endpoints(service, known, partial(apply, dry_run=True, guard=_authorized(None)))
+        if not body.dry_run and (leaving := [host for _, host in self._members.losing_members(known)]):
+            await apply(dry_run=True, guard=_authorized(None))
+            await self._members.transfer_leadership(*leaving)
+        outcome = await self._addresses.probing(
+            lambda probed: guarded(
+                service, lambda guard: apply(guard=_authorized(checked(guard)), probed=probed), force=force
+            )
+        )
+        return await _response(outcome, respond, dry_run=body.dry_run)
+
+    async def delete(self, request: Request, body: Delete) -> JsonResponse[Outcome]:
+        """Delete objects. The request has either `objects` or `documents`."""
+
+        def read() -> list[Key]:
+            return [
+                *(Key(each.kind, each.name) for each in body.objects),
+                *(each.key for each in parse_files(body.documents)),
+            ]
+
+        is_large = _is_large(body.documents) or len(body.objects) > LARGE_KEYS
+        keys = Large(read, outcome_response) if is_large else await lane_of_change(dry_run=body.dry_run).run(read)
+        delete = partial(self._service.store.delete, keys, dry_run=body.dry_run, detach=body.detach)
+        outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
+        return await _response(outcome, outcome_response, dry_run=body.dry_run)
+
+
+def _is_large(files: Sequence[File]) -> bool:
+    return sum(len(each.text) for each in files) > LARGE_TEXT
+
+
+def _read_large(files: Sequence[File], known: Sequence[Document]) -> list[Document]:
+    documents = parse_files(files)
+    if not known and (hosts := [each for each in documents if each.kind == "Host"]):
+        raise _HasHosts(hosts)
+    return documents
+
+
+async def _response(
+    outcome: ApplyOutcome, respond: Callable[[ApplyOutcome], JsonResponse[Outcome]], *, dry_run: bool
+) -> JsonResponse[Outcome]:
+    if outcome.rendered is not None:
+        return cast("JsonResponse[Outcome]", outcome.rendered)
+    return await lane_of_change(dry_run=dry_run).run(respond, outcome)
+
+
+def _authorized(guard: Guard | None) -> Guard | None:
+    """Return a guard that first checks the permissions of a remote user, which `force` does not override."""
+    by = current_requester.get()
+    if by is None or not by.address:
+        return guard
+
+    def check(admission: Admission, state: DeclaredState) -> Sequence[Problem] | None:
+        check_remote(admission.changes)
+        return guard(admission, state) if guard is not None else None
+
+    return check
