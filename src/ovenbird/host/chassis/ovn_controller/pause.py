@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Container
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 
 from ovenbird.host.chassis.forwarding import Forwarding
-from ovenbird.ovsdb import OvsdbError
+from ovenbird.ovsdb import DeadlineExceeded, OvsdbError
 from ovenbird.plan.chassis.assumptions import Feature
 from ovenbird.plan.repairs import policy
 from ovenbird.process.daemons import daemon
@@ -57,7 +57,7 @@ async def _hold(forwarding: Forwarding, pause: AbstractAsyncContextManager[bool]
 
 @asynccontextmanager
 async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
-    """Pause ovn-controller while the block runs. Yields False if it is not running or did not respond."""
+    """Pause ovn-controller while the block runs. Yields False if it is not running or rejects the command."""
     if daemon.find(controller) is None:  # or resuming it would fail, and the caller would wait for the watchdog
         yield False
         return
@@ -111,7 +111,8 @@ async def _pause(controller: DaemonSpec) -> bool:
         await daemon.appctl(controller, PAUSE, timeout_s=PAUSE_TIMEOUT_S)
     except (OvsdbError, OSError) as error:
         _log.warning(NOT_PAUSED, extra={"error": str(error)})
-        return False
+        # A busy ovn-controller reads the command before it processes any further change.
+        return isinstance(error, DeadlineExceeded)
     return True
 
 
