@@ -459,7 +459,7 @@ class Agent:
         for name, run in found.tasks.items():
             self._add(name, run)
         sections.extend(map(self._add_section, found.sections))
-        shutdown.active_ports, shutdown.is_copying = found.active_ports, found.is_copying
+        shutdown.active_ports, shutdown.is_moving = found.active_ports, found.is_moving
         return found.next_hops
 
     async def _stop(self) -> None:

@@ -23,8 +23,8 @@ from ovenbird.process.background import Lane
 
 MAX_MEMORY_MIB = 4096
 """What the child may allocate."""
-MAX_TIME_S = 120
-"""Ends a child whose parent has died, or that waits for a lock of a thread that it lacks."""
+MAX_TIME_S = 100
+"""It also ends a child whose parent has died, or that waits for a lock of a thread that it lacks."""
 NICENESS = 10
 
 
@@ -39,9 +39,9 @@ async def in_child[R](lane: Lane, compute: Callable[[], R]) -> R:
             pid = os.fork()
         if not pid:
             _run_child(compute, writing)
-    except OSError:
+    except OSError as failure:
         os.close(reading)
-        raise
+        raise _too_large(f"no process could be started: {failure}") from None
     finally:
         os.close(writing)
     collecting = asyncio.create_task(lane.run(_collect, pid, reading))
@@ -61,7 +61,9 @@ def _collect(pid: int, reading: int) -> tuple[object, Exception | None]:
     with os.fdopen(reading, "rb") as pipe:
         written = pipe.read()
     if status := os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]):
-        return None, _too_large(f"its process ended with the status {status}")
+        evidence = f"its process ended with the status {status}"
+        has_hit_limit = -status in (signal.SIGALRM, signal.SIGKILL, signal.SIGABRT)  # Rust aborts without memory
+        return None, _too_large(evidence) if has_hit_limit else RuntimeError(evidence)
     return cast("tuple[object, Exception | None]", pickle.loads(written))
 
 
@@ -81,6 +83,8 @@ def _run_child(compute: Callable[[], object], writing: int) -> NoReturn:
         with os.fdopen(writing, "wb") as pipe:
             _Pickler(pipe).dump(outcome)
         os._exit(0)
+    except Exception:
+        os.write(2, traceback.format_exc().encode())
     finally:
         os._exit(1)  # it must never return to the parent's event loop
 

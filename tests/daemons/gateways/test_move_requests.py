@@ -11,6 +11,7 @@ from ovenbird.host.chassis.forwarding import Forwarding
 from ovenbird.host.gateways.forwarding.planned_move import MoveRequests
 from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.ovsdb import Client, Replica, Transaction
+from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.plan.gateway_host.forwarding import planned_move
 
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=(Database.OVENBIRD,))]
@@ -54,6 +55,7 @@ async def test_new_gateway_announces_when_the_old_one_resumes_by_itself_and_that
             old.forwarding.observe(paused_for=old.forwarding.decision.pause, is_paused=True)
             await eventually(lambda: new.forwarding.seen.requests.senders == 7, within_s=5)
             assert not new.forwarding.decision.may_announce
+            new.forwarding.observe(served=frozenset({Announcement("ln", "ext", 0, "0a:00:00:00:00:01", "")}))
 
             await write(lambda txn: txn.update("Handover", {"silence": {"0a:00:00:00:00:01"}}, uuid=ROW))
             await eventually(lambda: not old.forwarding.decision.pause, within_s=0.6)
@@ -68,7 +70,7 @@ async def test_new_gateway_announces_when_the_old_one_resumes_by_itself_and_that
             await asyncio.gather(agents, return_exceptions=True)
 
 
-async def test_host_reports_a_pause_that_was_not_renewed(dbs, monkeypatch):
+async def test_gateway_reports_a_pause_that_was_not_renewed(dbs, monkeypatch):
     monkeypatch.setattr(planned_move, "MAX_PAUSE_S", 1.0)
     async with (
         Client(Database.OVENBIRD.value, dbs.remotes[Database.OVENBIRD]) as client,

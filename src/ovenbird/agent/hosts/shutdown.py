@@ -11,11 +11,14 @@ from collections.abc import Callable
 
 from ovenbird.central.tier import Tier
 from ovenbird.model.layout import Layout
+from ovenbird.plan.gateways.order.waiting_moves import BATCH_SIZE
 
 HANDED_OVER = "host.handed_over"
 POLL_S, RELAXED_POLL_S = 0.2, 1.0
 HANDOVER_TIMEOUT_S = 5.0
 """If no router moves for this long, the remaining ones stay on this host until it shuts down."""
+NEXT_GROUP_TIMEOUT_S = 20.0
+"""The same after a whole group of routers has moved, because the hosts compute their flows before the next one does."""
 HANDOVER_SETTLE_S = 0.6
 """Time to wait after the last router has moved, so that all hosts send to its new gateway."""
 
@@ -40,8 +43,8 @@ class Shutdown:
         self._news = news
         self.active_ports: Callable[[], int] = lambda: 0
         """Counts the gateway ports that are active on this host; set by the gateway tasks."""
-        self.is_copying: Callable[[], bool] = lambda: False
-        """Whether a move is waiting for this host to copy its connections; set by the gateway tasks."""
+        self.is_moving: Callable[[], bool] = lambda: False
+        """Whether a planned move from this host is in progress; set by the gateway tasks."""
         self.is_pending = False
         """Whether the host is about to shut down."""
 
@@ -66,10 +69,16 @@ class Shutdown:
 
     async def _wait_for_handover(self) -> int:
         """Wait until this host's routers have moved, or stop moving. Return how many remain."""
-        left = self.active_ports()
+        left = at_first = self.active_ports()
         changed_s = time.monotonic()
-        while time.monotonic() - changed_s < (HANDOVER_TIMEOUT_S if left else HANDOVER_SETTLE_S):
+        while time.monotonic() - changed_s < _patience_s(at_first - left, left):
             await asyncio.sleep(POLL_S)
-            if (now := self.active_ports()) != left or self.is_copying():
+            if (now := self.active_ports()) != left or self.is_moving():
                 left, changed_s = now, time.monotonic()
         return left
+
+
+def _patience_s(moved: int, left: int) -> float:
+    if not left:
+        return HANDOVER_SETTLE_S
+    return NEXT_GROUP_TIMEOUT_S if moved >= BATCH_SIZE else HANDOVER_TIMEOUT_S

@@ -73,8 +73,8 @@ class GatewayTasks:
     active_ports: Callable[[], int]
     """Counts the gateway ports that are active on this gateway, or for which it still forwards."""
     sections: tuple[Section, ...]
-    is_copying: Callable[[], bool]
-    """Whether a planned move is waiting for this gateway to copy its connections."""
+    is_moving: Callable[[], bool]
+    """Whether this gateway is paused for a planned move, or copies its connections for one."""
 
 
 def gateway_tasks(
@@ -127,7 +127,7 @@ def gateway_tasks(
         outside,
         lambda: len(rows.claimed_by(host.chassis_name)) + forwarding.decision.is_handing_over,
         (addresses,),
-        lambda: False,
+        lambda: forwarding.decision.is_handing_over,
     )
     if (tls := tls_of(cluster)) is None or not (cluster.replicates_connections or cluster.gateways.prepare_takeover):
         return found
@@ -146,4 +146,4 @@ def gateway_tasks(
     tasks["replication-ports"] = table.run
     sender = Sender(cluster, host, tls, chassis, table, marks.changes)
     replication = Section({"replication-sender": sender.run}, lambda facts: replace(facts, replication=sender.report()))
-    return replace(found, sections=(addresses, replication), is_copying=sender.is_awaited)
+    return replace(found, sections=(addresses, replication), is_moving=lambda: found.is_moving() or sender.is_awaited())

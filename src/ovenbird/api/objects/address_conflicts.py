@@ -31,7 +31,7 @@ from ovenbird.plan.admission.address_conflicts import Candidates, ProbeRequired,
 from ovenbird.plan.gateways.requirements import BRIDGE, OVS_VSWITCHD, UPLINK
 
 SEARCH_TIMEOUT_S = 10.0
-"""No survey starts later than this after the first survey of an apply."""
+"""No survey starts once the earlier ones of an apply have taken this long."""
 RESPONSE_TIMEOUT_S = 2.0
 """How long a gateway may take to respond, in addition to the time for sending its probes."""
 BUSY_S = 0.1
@@ -64,12 +64,13 @@ class FreeAddresses:
         """Call `apply` with the probe results so far, and again after each survey that it requests."""
         probed, search = ProbeResults(), None
         while True:
-            seen = self._latest
+            seen, began_s = self._latest, time.monotonic()
             try:
                 return await apply(probed)
             except ProbeRequired as unprobed:
                 wanted = unprobed.wanted
-            search = search or _Search(time.monotonic() + SEARCH_TIMEOUT_S)
+            search = search or _Search(began_s + SEARCH_TIMEOUT_S)
+            search.until_s += time.monotonic() - began_s  # the validation of a large change takes seconds
             async with self._lock:
                 if self._latest is not seen and time.monotonic() < search.until_s:
                     probed = probed.merged(self._latest)

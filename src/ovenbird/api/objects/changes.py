@@ -1,5 +1,7 @@
 """The endpoints that apply and delete objects."""
 
+import asyncio
+import pickle
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -27,16 +29,11 @@ from ovenbird.operations.workload_guards import guarded, reported_interfaces, wi
 from ovenbird.plan.admission.hosts import check_remote
 from ovenbird.plan.objects.change import Admission
 from ovenbird.process.background import lane_of_change
+from ovenbird.process.forked import in_child
 
 LARGE_TEXT, LARGE_KEYS = 128 * 1024, 1000
 """A request with more characters of manifests, or more names, is validated in a child process."""
-
-
-class _HasHosts(Exception):
-    """Large manifests declare hosts, whose checks need the agent's connections."""
-
-    def __init__(self, hosts: Sequence[Document]) -> None:
-        self.hosts = hosts
+MAX_PARSING_CHILDREN = 2
 
 
 class Changes:
@@ -46,20 +43,10 @@ class Changes:
         self._service = service
         self._addresses = FreeAddresses(service.store)
         self._members = RaftMembers(service, layout)
+        self._parsing = asyncio.Semaphore(MAX_PARSING_CHILDREN)
 
     async def apply(self, request: Request, body: Apply) -> JsonResponse[Outcome]:
         """Create or update the objects in manifests, all in one transaction."""
-        if not _is_large(body.documents):
-            documents = await lane_of_change(dry_run=body.dry_run).run(parse_files, body.documents)
-            return await self._apply(body, documents, is_large=False)
-        try:
-            return await self._apply(body, (), is_large=True)
-        except _HasHosts as found:
-            hosts = found.hosts
-        return await self._apply(body, hosts, is_large=True)
-
-    async def _apply(self, body: Apply, known: Sequence[Document], *, is_large: bool) -> JsonResponse[Outcome]:
-        """Apply a request. `known` has all its documents, or only the hosts if it is large."""
         service, force = self._service, body.force
         quorum_warnings: tuple[Problem, ...] = ()
 
@@ -69,7 +56,13 @@ class Changes:
         def checked(guard: Guard | None) -> Guard:
             return with_workload_warnings(service, without_conflicts(service, guard))
 
-        documents = Large(partial(_read_large, body.documents, known), respond) if is_large else known
+        known: Sequence[Document]
+        documents: Sequence[Document] | Large[Document]
+        if _is_large(body.documents):
+            known, packed = await self._in_child(partial(_hosts_and_all, body.documents), dry_run=body.dry_run)
+            documents = Large(partial(pickle.loads, packed), respond)
+        else:
+            known = documents = await lane_of_change(dry_run=body.dry_run).run(parse_files, body.documents)
         quorum_warnings = await self._members.check_roles(known, partial(service.store.apply, documents, dry_run=True))
         interfaces = None if force else reported_interfaces(service)
         apply = partial(service.store.apply, documents, dry_run=body.dry_run, interfaces=interfaces)
@@ -94,22 +87,29 @@ class Changes:
                 *(each.key for each in parse_files(body.documents)),
             ]
 
-        is_large = _is_large(body.documents) or len(body.objects) > LARGE_KEYS
-        keys = Large(read, outcome_response) if is_large else await lane_of_change(dry_run=body.dry_run).run(read)
+        keys: Sequence[Key] | Large[Key]
+        if _is_large(body.documents) or len(body.objects) > LARGE_KEYS:
+            packed = await self._in_child(lambda: pickle.dumps(read()), dry_run=body.dry_run)
+            keys = Large(partial(pickle.loads, packed), outcome_response)
+        else:
+            keys = await lane_of_change(dry_run=body.dry_run).run(read)
         delete = partial(self._service.store.delete, keys, dry_run=body.dry_run, detach=body.detach)
         outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
         return await _response(outcome, outcome_response, dry_run=body.dry_run)
+
+    async def _in_child[R](self, parse: Callable[[], R], *, dry_run: bool) -> R:
+        async with self._parsing:
+            return await in_child(lane_of_change(dry_run=dry_run), parse)
 
 
 def _is_large(files: Sequence[File]) -> bool:
     return sum(len(each.text) for each in files) > LARGE_TEXT
 
 
-def _read_large(files: Sequence[File], known: Sequence[Document]) -> list[Document]:
+def _hosts_and_all(files: Sequence[File]) -> tuple[list[Document], bytes]:
+    """Return the hosts, whose checks need the agent's connections, and all documents packed for another child."""
     documents = parse_files(files)
-    if not known and (hosts := [each for each in documents if each.kind == "Host"]):
-        raise _HasHosts(hosts)
-    return documents
+    return [each for each in documents if each.kind == "Host"], pickle.dumps(documents)
 
 
 async def _response(

@@ -32,7 +32,7 @@ def _change_options[F: Callable[..., Any]](function: F) -> F:
         click.option("--dry-run", is_flag=True, help="Show which routers would move without changing anything."),
         click.option("--wait", "wait_", is_flag=True, help="Wait until the routers are active on their new gateways."),
         click.option(
-            "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Time limit for --wait."
+            "--timeout", "timeout_s", default=300.0, show_default=True, metavar="SECONDS", help="Time limit for --wait."
         ),
     ):
         function = option(function)

@@ -11,8 +11,8 @@ ready. The move therefore has these steps:
 
 Each step waits for its hosts, so a slow host makes the move longer instead of losing packets. An agent resumes
 automatically after a few seconds. The controller therefore keeps withdrawing the agents' acknowledgments, and each
-withdrawal renews the pause. If an old gateway resumes nevertheless, the senders follow at once. A host that cannot
-pause never blocks a move.
+withdrawal renews the pause. If the old gateways resume nevertheless during step 2, the senders follow. A host that
+cannot pause never blocks a move.
 """
 
 import asyncio
@@ -229,10 +229,14 @@ class PlannedMove:
         return number
 
     async def _wait_for_ended_pause(self, moves: Collection[Move]) -> None:
-        """Return when an old gateway reports that it has resumed, and will therefore drop what the senders send."""
+        """Return when all old gateways report that they have resumed, and will drop what the senders send."""
         old = {(move.before, self._held[move.before]) for move in moves if move.before in self._held}
         known = self._store.state.handovers
-        await self._store.wait_for(lambda: any(known[each].silent for each in old & known.keys()), timeout_s=math.inf)
+
+        def have_resumed() -> bool:
+            return bool(old) and all(each in known and known[each].silent for each in old)
+
+        await self._store.wait_for(have_resumed, timeout_s=math.inf)
 
     async def _wait_for_senders(self, senders: Collection[str], number: int) -> bool:
         """Wait until the senders use the new gateways; return False on timeout."""

@@ -79,7 +79,7 @@ def pending_settings(each: AttachmentRecord, view: InventoryView, underlay_mtu: 
 Guard = Callable[[Admission, DeclaredState], Sequence[Problem] | None]
 """Inspects a change and the state against which it was admitted. It raises to reject the change, or returns warnings.
 
-It runs on the event loop or in a forked child, so it can read anything, and must change nothing.
+It runs on the event loop. If there is nothing to write, it may run in a forked child, so it must change nothing.
 """
 
 

@@ -10,6 +10,7 @@ from ovenbird.controller.store.proposals import ApplyOutcome, Guard
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.plan.objects.change import Admission, Change
+from ovenbird.plan.objects.inventory import Draft
 from ovenbird.process.background import lane_of_change
 from ovenbird.process.forked import in_child
 
@@ -56,12 +57,13 @@ class Validator:
         async with self._planning if steps.render and steps.dry_run else nullcontext():
             with state.snapshot() as frozen:
                 if steps.render is None:
-                    admission = _guarded(await lane.run(steps.admit(frozen)), frozen, steps.guard)
+                    admission = await lane.run(steps.admit(frozen))
                 elif isinstance(found := await in_child(lane, partial(_in_child, frozen, steps)), Admission):
-                    admission = found
+                    admission = await lane.run(_with_view, found, frozen)
                 else:
                     return Proposal(found, None)
-                return await lane.run(steps.propose, frozen, admission)
+                # Workloads may have started since the validation began, so the guard must run here and now.
+                return await lane.run(steps.propose, frozen, _guarded(admission, frozen, steps.guard))
 
 
 def _guarded(admission: Admission, state: DeclaredState, guard: Guard | None) -> Admission:
@@ -72,11 +74,21 @@ def _guarded(admission: Admission, state: DeclaredState, guard: Guard | None) ->
 def _in_child(state: DeclaredState, steps: Validation) -> Admission | ApplyOutcome:
     """Return the rendered outcome, or no more of the admission than is needed to write it."""
     assert steps.render is not None
-    admission = _guarded(steps.admit(state)(), state, steps.guard)
+    admission = steps.admit(state)()
     if steps.dry_run or not admission:
-        outcome = steps.propose(state, admission).outcome
+        outcome = steps.propose(state, _guarded(admission, state, steps.guard)).outcome
         return ApplyOutcome(revision=outcome.revision, changes=(), rendered=steps.render(outcome))
     changes = (
         Change(action=each.action, key=each.key) if each.action == "unchanged" else each for each in admission.changes
     )
     return replace(admission, changes=tuple(changes), view=None)
+
+
+def _with_view(admission: Admission, state: DeclaredState) -> Admission:
+    view = Draft(state.inventory)
+    for change in admission.effective:
+        if change.new is None:
+            view.remove(change.key)
+        else:
+            view.put(change.new)
+    return replace(admission, view=view)

@@ -29,7 +29,8 @@ NOT_RESUMED = "controller.not_resumed"
 PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
 """The watchdog resumes ovn-controller as soon as the agent has exited, or has not shown up for this long."""
-PAUSE_TIMEOUT_S = 2.5
+PAUSE_TIMEOUT_S = 2.0
+"""Leaves time to acknowledge a pause, and to have it renewed, before it ends."""
 RETRY_S = 0.2
 RESUME_TIMEOUT_S = 2.0
 """How long to retry resuming an ovn-controller that does not respond."""
@@ -111,7 +112,7 @@ async def _pause(controller: DaemonSpec) -> bool:
         await daemon.appctl(controller, PAUSE, timeout_s=PAUSE_TIMEOUT_S)
     except (OvsdbError, OSError) as error:
         _log.warning(NOT_PAUSED, extra={"error": str(error)})
-        # A busy ovn-controller reads the command before it processes any further change.
+        # A busy ovn-controller reads the command at the end of its current iteration.
         return isinstance(error, DeadlineExceeded)
     return True
 

@@ -41,7 +41,7 @@ class MoveRequests:
 
     async def _watch(self) -> None:
         others, steps, senders = set[str](), set[tuple[str, str]](), 0
-        held, renewals = set[str](), 0
+        held, renewals, served_before = set[str](), 0, self._forwarding.seen.served
         earlier: set[str] | None = None
         # Only a gateway acts on the pauses of other hosts.
         where = {"Handover": [("gateway", "==", self._name)]} if self._announcer is None else None
@@ -55,7 +55,9 @@ class MoveRequests:
                 steps = {(one, step) for one in silenced for step in ("silence", "silent") if rows[one][step]}
                 if self._announcer is not None and (before - others or steps - known):
                     senders = 0
-                    self._announcer.repeat({mac for one in silenced for mac in rows[one]["silence"]})
+                    self._announcer.repeat({address.mac for address in self._forwarding.seen.served - served_before})
+                if others and not before:
+                    served_before = self._forwarding.seen.served
                 for uuid in others - before:  # a paused gateway may have workloads too
                     senders = rows[uuid]["request"]
                 ours = ((rows[uuid]["request"], uuid) for uuid in rows.keys() - others - earlier)
@@ -83,8 +85,8 @@ class MoveRequests:
                 await self._write(row, columns)
 
     async def _report_ended_pauses(self) -> None:
-        """Set `silent` unasked if a pause ends early, so that the controller does not keep the senders paused."""
-        while True:
+        """Set `silent` unasked if a gateway's pause ends early, so that the senders are not kept paused."""
+        while self._announcer is not None:
             await self._forwarding.until(lambda decision: decision.has_answered_move)
             row = self._row
             await self._forwarding.until(lambda decision: not decision.has_answered_move)
