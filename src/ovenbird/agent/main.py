@@ -300,13 +300,14 @@ class Agent:
         return not self._cluster.is_active_backup or self._layout.databases_active.exists()
 
     def _add_reporting(self, client: Client) -> None:
-        from ovenbird.agent.status.facts import gather_facts
+        from ovenbird.agent.status.facts import MAX_AGE_S, PROMPT_S, gather_facts, with_forwarding
         from ovenbird.agent.status.repairs import collector
         from ovenbird.agent.status.reporter import REPORTER, Reporter
         from ovenbird.agent.tasks.health import health_section
         from ovenbird.agent.tasks.requests import ClusterRequests
         from ovenbird.host.workloads.declared_port import ObjectWatch
         from ovenbird.host.workloads.requests import MarkWatch
+        from ovenbird.process.shared_runs import PromptRuns
 
         collector.take_over(_early_records)
         news = self.chassis.news if self.chassis else asyncio.Event()
@@ -336,9 +337,16 @@ class Agent:
             health_section(self._cluster, self._host, self._layout, self.chassis, objects, news)
         )
 
+        # A failure makes the daemons compute, and its report must not wait for them.
+        daemons = PromptRuns(
+            lambda: gather_facts(self.tier, self.chassis, self.southbound, bird),
+            news.set,
+            max_age_s=MAX_AGE_S if self._host.is_chassis else 0,
+        )
+
         async def gather() -> HostFacts:
-            sources = (self.tier, self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
-            facts = await gather_facts(*sources, leaving=shutdown.is_pending)
+            sources = (self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
+            facts = replace(with_forwarding(await daemons.result(PROMPT_S), *sources), leaving=shutdown.is_pending)
             if self.access is not None and self.tier is not None:
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
             facts = requests.add_responses(facts)

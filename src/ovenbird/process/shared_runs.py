@@ -46,3 +46,37 @@ class SharedRuns[T]:
         has_failed = run.cancelled() or run.exception() is not None  # it may fail after all its callers have given up
         if run is self._latest:
             self._ended_s = -math.inf if has_failed else time.monotonic()
+
+
+class PromptRuns[T]:
+    """Returns the previous result of a function while its next run is slow. It serves one caller."""
+
+    def __init__(
+        self, compute: Callable[[], Coroutine[None, None, T]], on_news: Callable[[], None], *, max_age_s: float
+    ) -> None:
+        """`on_news` is called when a run ends late with another result. A run older than `max_age_s` is awaited."""
+        self._compute = compute
+        self._on_news = on_news
+        self._max_age_s = max_age_s
+        self._running: asyncio.Task[T] | None = None
+        self._previous: asyncio.Task[T] | None = None
+        self._began_s = -math.inf
+
+    async def result(self, wait_s: float) -> T:
+        """Return the result of a run if it ends within `wait_s`, and otherwise that of the last one that has ended."""
+        if (late := self._running) is not None and late.done():
+            self._running, self._previous = None, None if late.cancelled() or late.exception() else late
+        if self._running is None:
+            self._running, self._began_s = asyncio.create_task(self._compute()), time.monotonic()
+        running, previous = self._running, self._previous
+        running.remove_done_callback(self._note_late_end)
+        may_be_late = previous is not None and time.monotonic() - self._began_s < self._max_age_s
+        await asyncio.wait([running], timeout=wait_s if may_be_late else None)
+        if previous is None or running.done():
+            return running.result()
+        running.add_done_callback(self._note_late_end)
+        return previous.result()
+
+    def _note_late_end(self, run: asyncio.Task[T]) -> None:
+        if not run.cancelled() and (run.exception() or (self._previous and self._previous.result() != run.result())):
+            self._on_news()

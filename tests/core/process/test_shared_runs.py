@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ovenbird.process.shared_runs import SharedRuns
+from ovenbird.process.shared_runs import PromptRuns, SharedRuns
 
 
 class Work:
@@ -72,3 +72,29 @@ async def test_failure_is_not_kept():
     with pytest.raises(ZeroDivisionError):
         await shared.recent_result(600)
     assert await shared.recent_result(600) == 1
+
+
+async def test_slow_run_is_not_awaited_and_its_result_is_announced_only_if_it_differs():
+    results, news = asyncio.Queue(), asyncio.Event()
+    runs = PromptRuns(results.get, news.set, max_age_s=600)
+    results.put_nowait("idle")
+    assert await runs.result(0) == "idle", "the first run is awaited"
+    assert await runs.result(0) == "idle"
+    results.put_nowait("busy")
+    await news.wait()
+    news.clear()
+    assert await runs.result(0) == "busy"
+    results.put_nowait("busy")
+    assert await runs.result(600) == "busy"
+    assert not news.is_set()
+    results.put_nowait("idle")
+    assert await runs.result(600) == "idle"
+
+
+async def test_run_that_hangs_does_not_keep_its_previous_result_alive():
+    results = asyncio.Queue()
+    runs = PromptRuns(results.get, lambda: None, max_age_s=0)
+    results.put_nowait("idle")
+    await runs.result(0)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(runs.result(0), 0.05)

@@ -44,23 +44,17 @@ if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
 
 QUERY_S, SILENT_QUERY_S = 2.0, 0.2
+PROMPT_S, MAX_AGE_S = 0.05, 5.0
+"""How long a chassis' report waits for the daemons, and for how long it may use their previous responses instead."""
 _VERSION = re.compile(r"\d+(\.\d+)+")
 _known_versions: dict[Path, tuple[Running, str]] = {}
 """Pid file of a daemon -> the process that was queried, and its version."""
 
 
 async def gather_facts(
-    tier: Tier | None,
-    chassis: Chassis | None,
-    gateway_health: GatewayHealthChecks | None = None,
-    southbound: Southbound | None = None,
-    cpu_pressure: CpuPressureMonitor | None = None,
-    outside: NextHopConfirmation | None = None,
-    bird: Bird | None = None,
-    *,
-    leaving: bool = False,
+    tier: Tier | None, chassis: Chassis | None, southbound: Southbound | None = None, bird: Bird | None = None
 ) -> HostFacts:
-    """Return the host report. Sections that do not apply to the host's roles are empty."""
+    """Return the part of the host report that needs the daemons' responses, which can take seconds."""
     specs: list[DaemonSpec] = []
     facts, answered = HostFacts(reads_schema=packaged_version(Database.OVENBIRD)), set[str]()
     if tier is not None:
@@ -79,18 +73,12 @@ async def gather_facts(
         controller = await _connection_status(chassis.controller_spec)
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
-        facts = replace(facts, controller=controller, bfd=chassis.bfd_sessions(), datapath=chassis.datapath.value)
-        decision = chassis.forwarding.decision
-        yielded = decision.reason if decision.has_yielded else None
-        has_offload = is_offloaded(chassis.replica, chassis.vswitchd_spec.pidfile)
-        facts = replace(facts, chassis=chassis.name, yielded=yielded, is_offloaded=has_offload)
-        facts = replace(facts, is_isolated=decision.is_isolated)
+        facts = replace(facts, controller=controller)
     specs += southbound.specs if southbound is not None else ()
     answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: _explained(spec, answer) for spec, (answer, _) in zip(specs, answers, strict=True)}
     return replace(
         facts,
-        leaving=leaving,
         reads_tunnel_address=True,
         reads_router_failover=True,
         reads_ipsec=True,
@@ -103,9 +91,33 @@ async def gather_facts(
         ),
         versions={"ovenbird": __version__, **_versions(specs, [version for _, version in answers])},
         daemons=daemons | ({"bird": _explained(bird.spec, bird.report_daemon())} if bird is not None else {}),
-        held=chassis.held
-        if chassis is not None
-        else False,  # read after the pids, so a new ovs-vswitchd is reported as held
+    )
+
+
+def with_forwarding(
+    facts: HostFacts,
+    chassis: Chassis | None,
+    gateway_health: GatewayHealthChecks | None,
+    southbound: Southbound | None,
+    cpu_pressure: CpuPressureMonitor | None,
+    outside: NextHopConfirmation | None,
+    bird: Bird | None,
+) -> HostFacts:
+    """Add what the agent knows without asking. Sections that do not apply to the host's roles are empty."""
+    if chassis is not None:
+        decision = chassis.forwarding.decision
+        facts = replace(
+            facts,
+            bfd=chassis.bfd_sessions(),
+            datapath=chassis.datapath.value,
+            chassis=chassis.name,
+            yielded=decision.reason if decision.has_yielded else None,
+            is_offloaded=is_offloaded(chassis.replica, chassis.vswitchd_spec.pidfile),
+            is_isolated=decision.is_isolated,
+        )
+    return replace(
+        facts,
+        held=chassis.held if chassis is not None else False,  # read after the pids, so a new ovs-vswitchd is held
         southbound=southbound.report() if southbound is not None else None,
         bgp=bird.report() if bird is not None else (),
         fitness=gateway_health.report() if gateway_health is not None else GatewayHealthReport(),
