@@ -34,6 +34,7 @@ from ovenbird.ovsdb import Client
 from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import cpu_priority
 from ovenbird.process.daemons.repairs import repairs
+from ovenbird.process.shared_runs import PromptRuns
 from ovenbird.process.system.addresses import is_local
 from ovenbird.process.task_supervisor import supervise_task
 lazy from ovenbird.central.active_backup.management import watch_management
@@ -307,7 +308,6 @@ class Agent:
         from ovenbird.agent.tasks.requests import ClusterRequests
         from ovenbird.host.workloads.declared_port import ObjectWatch
         from ovenbird.host.workloads.requests import MarkWatch
-        from ovenbird.process.shared_runs import PromptRuns
 
         collector.take_over(_early_records)
         news = self.chassis.news if self.chassis else asyncio.Event()
@@ -360,9 +360,12 @@ class Agent:
         reporter = Reporter(self._host, client, gather, news=news, marks=self._marks)
         self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
+        self._add_losses()
+        self._add_metrics_server(client, reporter.latest)
+
+    def _add_losses(self) -> None:
         if self._layout.archive_records.exists() or database_files(self._layout) or self.tier is not None:
             self._add("losses", self._examine_archives)
-        self._add_metrics_server(client, reporter.latest)
 
     async def _examine_archives(self) -> None:
         losses = await asyncio.to_thread(importlib.import_module, "ovenbird.operations.databases.losses")
