@@ -16,7 +16,8 @@ from ovenbird.model.layout import Layout
         ({0: 3, 15: 0}, 15, 0),
         ({0: 3, 15: 0}, 0, 3),
         ({0: 40, 2: 8, 17: 0}, 0, 0),
-        ({0: 40, 2: 39, 17: 0}, 0, 39),
+        ({0: 4, 2: 3, 17: 0}, 0, 3),
+        ({0: 3, 60: 0}, 60, 3),
     ],
 )
 async def test_routers_are_kept_only_if_none_is_on_its_way(monkeypatch, ports, moves_until_s, kept):

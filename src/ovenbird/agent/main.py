@@ -345,7 +345,7 @@ class Agent:
         )
 
         async def gather() -> HostFacts:
-            sources = (self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
+            sources = (self.chassis, gateway_health, cpu_pressure, outside, bird)
             facts = replace(with_forwarding(await daemons.result(PROMPT_S), *sources), leaving=shutdown.is_pending)
             if self.access is not None and self.tier is not None:
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))

@@ -54,18 +54,21 @@ class PromptRuns[T]:
     def __init__(
         self, compute: Callable[[], Coroutine[None, None, T]], on_news: Callable[[], None], *, max_age_s: float
     ) -> None:
-        """`on_news` is called when a run ends late with another result. A run older than `max_age_s` is awaited."""
+        """`on_news` is called when a late run is worth another call. A run older than `max_age_s` is awaited."""
         self._compute = compute
         self._on_news = on_news
         self._max_age_s = max_age_s
         self._running: asyncio.Task[T] | None = None
         self._previous: asyncio.Task[T] | None = None
         self._began_s = -math.inf
+        self._is_joined = False
+        """Whether the running one began before the latest call, and so may have missed something."""
 
     async def result(self, wait_s: float) -> T:
         """Return the result of a run if it ends within `wait_s`, and otherwise that of the last one that has ended."""
         if (late := self._running) is not None and late.done():
             self._running, self._previous = None, None if late.cancelled() or late.exception() else late
+        self._is_joined = self._running is not None
         if self._running is None:
             self._running, self._began_s = asyncio.create_task(self._compute()), time.monotonic()
         running, previous = self._running, self._previous
@@ -78,5 +81,7 @@ class PromptRuns[T]:
         return previous.result()
 
     def _note_late_end(self, run: asyncio.Task[T]) -> None:
-        if not run.cancelled() and (run.exception() or (self._previous and self._previous.result() != run.result())):
+        if run.cancelled() or self._previous is None:
+            return
+        if run.exception() or self._is_joined or run.result() != self._previous.result():
             self._on_news()

@@ -18,7 +18,9 @@ POLL_S, RELAXED_POLL_S = 0.2, 1.0
 HANDOVER_TIMEOUT_S = 5.0
 """If no router moves for this long, the remaining ones stay on this host until it shuts down."""
 NEXT_GROUP_TIMEOUT_S = 20.0
-"""The same after a whole group of routers has moved, because the hosts compute their flows before the next one does."""
+"""The same between groups of routers, because the hosts compute their flows before the next group moves."""
+MAX_HANDOVER_S = 45.0
+"""Leaves time to transfer the databases' leadership before the shutdown stops waiting."""
 HANDOVER_SETTLE_S = 0.6
 """Time to wait after the last router has moved, so that all hosts send to its new gateway."""
 
@@ -70,15 +72,15 @@ class Shutdown:
     async def _wait_for_handover(self) -> int:
         """Wait until this host's routers have moved, or stop moving. Return how many remain."""
         left = at_first = self.active_ports()
-        changed_s = time.monotonic()
-        while time.monotonic() - changed_s < _patience_s(at_first - left, left):
+        began_s = changed_s = time.monotonic()
+        while time.monotonic() < min(changed_s + _patience_s(at_first, left), began_s + MAX_HANDOVER_S):
             await asyncio.sleep(POLL_S)
             if (now := self.active_ports()) != left or self.is_moving():
                 left, changed_s = now, time.monotonic()
         return left
 
 
-def _patience_s(moved: int, left: int) -> float:
+def _patience_s(at_first: int, left: int) -> float:
     if not left:
         return HANDOVER_SETTLE_S
-    return NEXT_GROUP_TIMEOUT_S if moved >= BATCH_SIZE else HANDOVER_TIMEOUT_S
+    return NEXT_GROUP_TIMEOUT_S if at_first > max(left, BATCH_SIZE) else HANDOVER_TIMEOUT_S

@@ -91,6 +91,8 @@ async def gather_facts(
         ),
         versions={"ovenbird": __version__, **_versions(specs, [version for _, version in answers])},
         daemons=daemons | ({"bird": _explained(bird.spec, bird.report_daemon())} if bird is not None else {}),
+        held=chassis.held if chassis is not None else False,  # read after the pids, so a new ovs-vswitchd is held
+        southbound=southbound.report() if southbound is not None else None,
     )
 
 
@@ -98,7 +100,6 @@ def with_forwarding(
     facts: HostFacts,
     chassis: Chassis | None,
     gateway_health: GatewayHealthChecks | None,
-    southbound: Southbound | None,
     cpu_pressure: CpuPressureMonitor | None,
     outside: NextHopConfirmation | None,
     bird: Bird | None,
@@ -109,6 +110,7 @@ def with_forwarding(
         facts = replace(
             facts,
             bfd=chassis.bfd_sessions(),
+            held=chassis.held if facts.held is False else facts.held,  # a release needs the daemons' new state
             datapath=chassis.datapath.value,
             chassis=chassis.name,
             yielded=decision.reason if decision.has_yielded else None,
@@ -117,8 +119,6 @@ def with_forwarding(
         )
     return replace(
         facts,
-        held=chassis.held if chassis is not None else False,  # read after the pids, so a new ovs-vswitchd is held
-        southbound=southbound.report() if southbound is not None else None,
         bgp=bird.report() if bird is not None else (),
         fitness=gateway_health.report() if gateway_health is not None else GatewayHealthReport(),
         outside=outside.report() if outside is not None else AnnouncementsReport(),

@@ -114,7 +114,7 @@ class Attachments:
                         if (await self._attach_namespace(workload))["state"] == "attached":
                             del pending[port]
             with suppress(OvsdbError):
-                await replica.ready(timeout_s=RETRY_S)
+                await replica.wait_until(lambda _: replica.synced, timeout_s=RETRY_S)  # `ready` would not suspend
 
     def _bind(self, cluster_id: str, attached: Collection[str]) -> None:
         before, self.kept = self.kept, self._record.orphans(cluster_id, attached)
