@@ -14,6 +14,7 @@ from starlette.routing import Route
 from ovenbird.api.access.certificates import certificate_routes
 from ovenbird.api.access.clients import client_calls
 from ovenbird.api.access.users import access_calls, trust_call
+from ovenbird.api.changes import Changes
 from ovenbird.api.databases.acknowledgment import acknowledging
 from ovenbird.api.databases.conversion import conversion_routes
 from ovenbird.api.databases.leader import leader_call
@@ -41,7 +42,6 @@ from ovenbird.api.http.replies import DryRunOnly, Empty
 from ovenbird.api.ipsec.routes import ipsec_routes
 from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
 from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
-from ovenbird.api.objects.changes import Changes
 from ovenbird.api.objects.foreign import describe_foreign
 from ovenbird.api.objects.lists import ObjectLists
 from ovenbird.api.objects.objects import (

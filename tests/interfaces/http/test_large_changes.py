@@ -3,7 +3,8 @@
 import pytest
 from tests.interfaces.http.api_support import NETWORK, files, names
 
-from ovenbird.api.objects import changes, objects
+from ovenbird.api import changes
+from ovenbird.api.objects import objects
 from ovenbird.model.errors import OvenbirdError, UserError
 
 PADDING = "#" * changes.LARGE_TEXT
