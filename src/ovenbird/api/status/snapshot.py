@@ -106,8 +106,8 @@ class Observer:
         self._pacemaker = StatusCache()
         self._learned = LearnedAddresses(service.sb.client)
         self._settings: tuple[object, list[StatusFinding]] = None, []
-        self._settings_search = SharedRuns(self._setting_warnings)
         """A version of NB, and its warnings."""
+        self._settings_search = SharedRuns(self._setting_warnings)
         service.nb.subscribe(self._on_nb_change)
 
     def _on_nb_change(self, change: NbChange) -> None:

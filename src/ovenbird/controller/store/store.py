@@ -316,8 +316,8 @@ class Store:
 
         def admit(state: DeclaredState) -> Callable[[], Admission]:
             observed = proposals.Observed(probed=probed, interfaces=interfaces, foreign=self._foreign())
-            check = partial(proposals.admitted, joining=joining, capabilities=self._capabilities(), observed=observed)
-            return lambda: check(state, self.cluster, items_of(documents))
+            check = partial(proposals.admitted, state, self.cluster, joining=joining, capabilities=self._capabilities())
+            return lambda: check(items_of(documents), observed=observed)
 
         propose = partial(proposals.propose_objects, dry_run=dry_run)
         steps = Validation(admit=admit, guard=guard, propose=propose, dry_run=dry_run)

@@ -86,7 +86,9 @@ class MoveRequests:
 
     async def _report_ended_pauses(self) -> None:
         """Set `silent` unasked if a gateway's pause ends early, so that the senders are not kept paused."""
-        while self._announcer is not None:
+        if self._announcer is None:
+            return
+        while True:
             await self._forwarding.until(lambda decision: decision.has_answered_move)
             row = self._row
             await self._forwarding.until(lambda decision: not decision.has_answered_move)
