@@ -32,7 +32,6 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.records.membership import Standing
 from ovenbird.ovsdb import Client
 from ovenbird.process.agent_state import withheld
-from ovenbird.process.daemons import cpu_priority
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.shared_runs import PromptRuns
 from ovenbird.process.system.addresses import is_local
@@ -113,8 +112,6 @@ class Agent:
         Raises `Refused` if this host does not match the configuration.
         """
         began = time.monotonic()
-        if not self._host.is_chassis:  # a chassis does this when its tunnels are open
-            cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
         try:
             await check_address(self._cluster, self._host, self._layout.state_dir / "underlay.json")
         except Refused as error:

@@ -40,7 +40,7 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     The agent starts or adopts the daemons for the host's roles, and supervises them. They keep running when the agent
     stops. Normally systemd runs this command as ovenbird.service.
     """
-    cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT_STARTING)  # before the slow imports
+    cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)  # before the slow imports
 
     require_pidfd()
     faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent

@@ -8,7 +8,6 @@ reconciled: any drift, including a lost conf.db, is detected through the OVSDB m
 import asyncio
 import logging
 import math
-import os
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -54,7 +53,7 @@ from ovenbird.plan.chassis.switch import (
 from ovenbird.plan.gateway_host.forwarding.gate import Startup
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.command import run
-from ovenbird.process.daemons import cpu_priority, daemon
+from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
 from ovenbird.process.daemons.supervisor import DaemonSupervisor
 from ovenbird.process.progress import idle_timeout
@@ -409,8 +408,6 @@ class Chassis:
             self.forwarding.observe(startup=Startup())
         if self._has_flows is not are_there:
             self._has_flows = are_there
-            niceness = cpu_priority.AGENT if are_there else cpu_priority.AGENT_STARTING
-            cpu_priority.set_session_niceness(os.getpid(), niceness)
             self._start.changed.set()
             self._request_reconcile()
 

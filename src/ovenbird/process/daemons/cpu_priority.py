@@ -1,4 +1,4 @@
-"""CPU priorities under contention: first ovs-vswitchd, then the other daemons, the agent, and everything else.
+"""CPU priorities under contention: first ovs-vswitchd, then the agent, the other daemons, and everything else.
 
 The ovs-vswitchd threads that send BFD and forward packets also get real-time scheduling, so they preempt other work.
 
@@ -31,13 +31,12 @@ traffic.
 GATEWAY = -7
 """For a gateway's ovn-controller: a router has no active gateway while it computes, whereas other hosts still forward.
 """
-AGENT = -2
-"""For the agent's session: below the daemons and above other work.
+AGENT = -8
+"""For the agent's session: twice the weight of the daemons, except ovs-vswitchd.
 
-It announces moved addresses and restarts daemons.
+A failover makes ovn-northd and ovn-controller compute for seconds. Traffic resumes as soon as the agents have done
+their much smaller part: the new priorities, the prepared takeover and the announcements.
 """
-AGENT_STARTING = GATEWAY
-"""For the agent's session while it starts itself or ovs-vswitchd: the tunnels are closed until it has finished."""
 REALTIME = 1
 """For latency-critical threads: the lowest real-time priority (sched(7)), which still preempts all normal threads."""
 WATCHER = 4
