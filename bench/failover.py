@@ -249,6 +249,7 @@ def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -
     gateway = gather_routers(lab, layout)
     if lab.spec.gateways.prepare_takeover:
         await_prepared(lab, gateway)
+    _require_all_routers(lab, gateway)
     event.before(lab, gateway)
     found_ms = outage_ms(lab, streams, lambda: event.happen(lab, gateway))
     event.after(lab, gateway)

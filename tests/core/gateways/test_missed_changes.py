@@ -185,10 +185,23 @@ def test_slow_gateway_gets_its_time_from_the_release_of_a_router():
         memory = decision.memory
 
 
-@pytest.mark.parametrize(("busy", "first"), [({"g2"}, "g2"), (set(), "g3")])
-def test_router_does_not_go_on_to_a_third_gateway_while_its_new_one_computes(busy, first):
-    gateways = Gateways(healthy_since_s={"g3": 0}, busy=frozenset(busy))
+@pytest.mark.parametrize("healthy", ["g1", "g3"], ids=["former gateway", "third gateway"])
+@pytest.mark.parametrize("busy", [{"g2"}, set()], ids=["computes", "has failed"])
+def test_router_stays_with_its_new_gateway_while_that_computes(busy, healthy):
+    gateways = Gateways(healthy_since_s={healthy: 0}, busy=frozenset(busy))
     order = ("g2", "g3", "g1")
     moved = RouterState(name="r", order=order, eligible=frozenset(order), preferred="g2", missed={"g2": ("g1", "g2")})
     memory = priorities.FailbackState(changed_s=10, unclaimed_s=10)
-    assert priorities.decide(moved, memory, gateways, 15).order[0] == first
+    assert priorities.decide(moved, memory, gateways, 15).order[0] == ("g2" if busy else healthy)
+
+
+def test_router_stays_with_its_new_gateway_between_two_computations():
+    moved = RouterState(
+        name="r", order=("g2", "g1"), eligible=frozenset({"g1", "g2"}), preferred="g2", missed={"g2": ("g1", "g2")}
+    )
+    memory = priorities.FailbackState(changed_s=10, unclaimed_s=10)
+    for now_s, busy, first in ((11, {"g2"}, "g2"), (15, set(), "g2"), (16, {"g2"}, "g2"), (26, set(), "g1")):
+        gateways = Gateways(healthy_since_s={"g1": 0, "g2": 0}, busy=frozenset(busy))
+        decision = priorities.decide(moved, memory, gateways, now_s)
+        assert decision.order[0] == first, now_s
+        memory = decision.memory

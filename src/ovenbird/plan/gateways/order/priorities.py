@@ -56,6 +56,8 @@ class FailbackState:
     """Since when a change of the first gateway has been waiting for the hosts that use the router."""
     unclaimed_s: float | None = None
     """Since when no gateway of the group claims it. At a large site, the old one needs seconds to release it too."""
+    busy_s: float = -math.inf
+    """When the gateway that should claim it was last computing."""
     unaware: str = ""
     """A gateway whose move was undone, until it has confirmed that. It counts as healthy for a few more seconds."""
 
@@ -90,7 +92,7 @@ def decide(
     if router.requested in router.eligible:
         router = replace(router, preferred=router.requested)
     leader = router.order[0]
-    memory = _observe(router, memory, now_s)
+    memory = _observe(router, memory, gateways, now_s)
     router = with_unreported_claim(router, gateways)
     is_claimed = router.active in router.order and router.active not in gateways.dead
     memory = replace(memory, unclaimed_s=held_since(memory.unclaimed_s, not is_claimed, now_s))
@@ -178,11 +180,13 @@ def ranked_standbys(router: RouterState, standbys: Iterable[str], gateways: Gate
     return sorted(standbys, key=rank)
 
 
-def _observe(router: RouterState, memory: FailbackState, now_s: float) -> FailbackState:
+def _observe(router: RouterState, memory: FailbackState, gateways: Gateways, now_s: float) -> FailbackState:
     """Return the memory with what the router's current state adds to it."""
     leader = router.order[0]
     if router.active == leader and not memory.settled:
         memory = replace(memory, settled=True)
+    if first_alive(router.order, gateways) in gateways.busy:
+        memory = replace(memory, busy_s=now_s)
     if memory.unaware and memory.unaware not in router.missed:
         memory = replace(memory, unaware="")
     if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
@@ -226,8 +230,11 @@ def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_
     expected = _choice_of(unaware, router, gateways)
     if memory.unclaimed_s is None or expected == unaware:
         return None
-    since_s = memory.changed_s if unaware in gateways.without_sb else max(memory.changed_s, memory.unclaimed_s)
-    if now_s - since_s < UNCLAIMED_S:
+    due_s = memory.changed_s + UNCLAIMED_S
+    if unaware not in gateways.without_sb:
+        # At a large site, it responds briefly between several computations, and claims the router only after the last.
+        due_s = max(due_s, memory.unclaimed_s + UNCLAIMED_S, memory.busy_s + PENDING_S)
+    if now_s < due_s:
         return None
     # A healthy or busy gateway may only be slow, and any other that has to take the router over would be as slow.
     is_slow = unaware in gateways.healthy_since_s or unaware in gateways.busy
