@@ -28,13 +28,13 @@ class BulkLoad:
     """One bulk load. `begin` may be called repeatedly, and one `end` undoes it."""
 
     def __init__(self) -> None:
-        self._running = False
+        self.is_running = False
 
     def begin(self) -> None:
         """Disable the collector until `end`."""
-        if self._running:
+        if self.is_running:
             return
-        self._running = True
+        self.is_running = True
         if _pauses.running == 0:
             _pauses.was_enabled = gc.isenabled()
             gc.disable()
@@ -42,9 +42,9 @@ class BulkLoad:
 
     def end(self, rows: int = 0) -> None:
         """Enable the collector again. After a large load, exclude the loaded objects from collection."""
-        if not self._running:
+        if not self.is_running:
             return
-        self._running = False
+        self.is_running = False
         _pauses.running -= 1
         if rows >= FREEZE_ROWS:
             gc.freeze()

@@ -57,6 +57,7 @@ class Replica:
         self._last_id = ZERO_UUID
         self._session: Session | None = None
         self._loaded = False
+        self._load = BulkLoad()
         self._problem = ""
         self._subscribers: weakref.WeakSet[Changes] = weakref.WeakSet()
         self._changed = Signal()
@@ -84,6 +85,11 @@ class Replica:
     def synced(self) -> bool:
         """Whether the content is currently in sync with the server. False while disconnected or still loading."""
         return self._session is not None and not self._session.is_over
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a transaction has begun to arrive that the content does not have yet."""
+        return self._load.is_running
 
     async def ready(self, *, timeout_s: float) -> None:
         """Wait for the initial content. Raises DeadlineExceeded with the reason."""
@@ -279,7 +285,7 @@ class _SessionMonitor:
 
     def __init__(self, replica: Replica, session: Session, layouts: dict[str, Layout]) -> None:
         self._replica, self._session, self._layouts = replica, session, layouts
-        self.load = BulkLoad()
+        self.load = replica._load
         self.method = ""
         self.conditions = replica._conditions
         """The conditions that were last sent to the server."""

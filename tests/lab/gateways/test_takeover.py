@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import OUTSIDE, Site, ping
 from tests.lab.gateways.takeover_site import BALANCER, DELETED, LAB_FILE, during, forwards, move_to, prepare
 from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours, northd_paused, own_flows
 from tests.lab.guest_events import shell
@@ -148,6 +148,27 @@ def test_floating_ip_that_the_active_gateway_has_kept_after_its_deletion_is_not_
         stays_true(lambda: events(standby, PREPARED)[-1]["ports"] == 0, for_s=2 * POLL_S)
         with computing(standby), during(Partition(lab=site.lab, nodes=("g1",), peers=("g2",))):
             stays_true(lambda: has_nothing_of_ours(standby), for_s=2)
+
+
+def test_route_that_the_standby_has_kept_after_its_deletion_is_not_revived(site: Site) -> None:
+    standby, central = site.lab.node("g2"), site.lab.node("c1")
+    reports = len(events(standby, PREPARED))
+    shell(central, f"ovn-nbctl --wait=hv lr-route-add r 192.0.2.0/24 {OUTSIDE}")
+    await_prepared(standby, since=reports)
+    with computing(standby):
+        shell(central, "ovn-nbctl --wait=sb lr-route-del r 192.0.2.0/24")
+        eventually_sync(lambda: events(standby, PREPARED)[-1]["left_to_ovn"], within_s=3 * POLL_S)
+        with during(Partition(lab=site.lab, nodes=("g1",), peers=("g2",))):
+            stays_true(lambda: has_nothing_of_ours(standby), for_s=2)
+
+
+def test_new_port_leaves_the_takeover_prepared(site: Site) -> None:
+    standby = site.lab.node("g2")
+    with computing(standby):
+        site.apply("{kind: Port, name: another, spec: {network: net}}")
+        eventually_sync(lambda: "another" in shell(site.lab.node("c1"), "ovn-sbctl lflow-list"), within_s=5)
+        PowerOff(lab=site.lab, node="g1").inject()
+        eventually_sync(lambda: copies(standby), within_s=3)
 
 
 def test_bundles_of_a_former_ovn_controller_are_replaced(site: Site) -> None:

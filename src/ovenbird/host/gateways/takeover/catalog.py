@@ -1,6 +1,7 @@
 """Follows in SB which flows each gateway port has only on its active gateway."""
 
 import asyncio
+import math
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -20,6 +21,7 @@ from ovenbird.plan.gateway_host.forwarding.takeover import (
     address_sets,
     cookie_of,
     is_copyable,
+    is_neighbor_entry,
     redirect_ports,
 )
 from ovenbird.plan.objects import names
@@ -33,6 +35,8 @@ TABLES = {
 }
 """All logical flows are read, because no condition of OVSDB can select by a part of the match."""
 BATCH = 2000
+SETTLE_S = 1.0
+"""ovn-controller has its own connection to SB, and may get a change later than the agent."""
 _ONLY_FOR_BFD = names.watch_port("")
 
 
@@ -63,6 +67,10 @@ class Catalog:
         self._known: dict[str, _LogicalFlows] = {}
         """By redirect port, until they change."""
         self._since_s: dict[str, float] = {}
+        self._datapaths: dict[str, str] = {}
+        """Port -> the UUID of its router's datapath."""
+        self._changed_s: dict[str, float] = {}
+        """Datapath -> when any of its logical flows has last changed."""
         self._is_reading = True
 
     @property
@@ -70,12 +78,12 @@ class Catalog:
         """Whether SB has just shown that `ports` has all changes. Without SB, nothing is known to be current."""
         session = self._client.session if self._logical is not None else None
         is_alive = session is not None and session.connection.silent_s < UNRESPONSIVE_S
-        is_synced = self._logical is not None and self._logical.synced and self._rows.is_current
-        return is_alive and is_synced and not self._is_reading
+        is_synced = self._logical is not None and self._logical.synced and not self._logical.is_receiving
+        return is_alive and is_synced and self._rows.is_current and not self._is_reading
 
-    def age_s(self, port: str) -> float:
-        """Return for how long a port has had its digest."""
-        return time.monotonic() - self._since_s[port]
+    def settled_s(self, port: str) -> float:
+        """Return from when an idle ovn-controller has the port's digest, and its router's routes and policies."""
+        return max(self._since_s[port], self._changed_s.get(self._datapaths[port], -math.inf)) + SETTLE_S
 
     async def run(self) -> None:
         """Follow SB until cancelled."""
@@ -112,6 +120,9 @@ class Catalog:
 
     def _note_flow(self, change: Change) -> list[str]:
         """Return the redirect ports that the change concerns."""
+        for row in filter(None, (change.old, change.new)):
+            if row["logical_datapath"] and not is_neighbor_entry(row["match"]):
+                self._changed_s[row["logical_datapath"]] = time.monotonic()
         before = redirect_ports(change.old["match"]) if change.old else []
         for port in before:
             del self._resident[port][change.uuid]
@@ -150,6 +161,8 @@ class Catalog:
     def _read(self, replica: Replica) -> Iterator[Takeover]:
         bindings = {row["logical_port"]: row for row in replica.table("Port_Binding").values()}
         keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
+        self._changed_s = {uuid: at_s for uuid, at_s in self._changed_s.items() if uuid in keys}
+        self._datapaths = {name: row["datapath"] for name, row in bindings.items()}
         hosts = {uuid: self._chassis.host_of(row["name"]) for uuid, row in replica.table("Chassis").items()}
         groups, templates = (
             self._logical.table(table) if self._logical is not None else {}

@@ -35,6 +35,8 @@ class Content(NamedTuple):
     groups: Sequence[int]
     expiry: Message
     """It is sent with the commit, and makes the flows expire after `LIFETIME_S`."""
+    fingerprint: int
+    """Equal for two copies of the same flows."""
 
 
 def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tuple[list[Message], Content]:
@@ -45,6 +47,7 @@ def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tupl
     datapaths = {**dict(port.logical), port.redirect_cookie: port.ingress.datapath_key}
     if not all(flow.cookie in datapaths and flow.is_in(datapaths[flow.cookie]) for flow in flows):
         raise ValueError("a flow belongs to another router")
+    fingerprint = hash((frozenset(flows), frozenset(described)))
     try:
         flows = [
             replace(
@@ -63,7 +66,7 @@ def bundle_of(port: Takeover, copy: FlowCopy, local: Local, number: int) -> tupl
     cookie, added = COOKIE | number, (*logical, *physical)
     messages += (flow_copies.add_flow(flow, cookie) for flow in added)
     expiry = flow_copies.expiry(cookie, {flow.table for flow in added})
-    return messages, Content(list(groups.values()), flow_copies.add_flow(expiry, cookie, LIFETIME_S))
+    return messages, Content(list(groups.values()), flow_copies.add_flow(expiry, cookie, LIFETIME_S), fingerprint)
 
 
 def _physical(port: Takeover, theirs: Sequence[Flow], ours: Sequence[Flow]) -> list[Flow]:

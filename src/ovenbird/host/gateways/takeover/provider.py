@@ -1,5 +1,6 @@
 """Gives a standby the flows of the gateway ports that are active here."""
 
+import time
 from base64 import b64encode
 from collections.abc import Iterable
 
@@ -14,9 +15,6 @@ from ovenbird.host.wire.replication_protocol import MAX_MESSAGE_BYTES, Channel, 
 from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.plan.gateway_host.forwarding.takeover import Takeover
-
-SETTLE_S = 1.0
-"""ovn-controller has its own connection to SB, and may get a change later than the agent."""
 
 
 class Provider:
@@ -46,7 +44,7 @@ class Provider:
                 await channel.send(copy if copy.problem or self._has(port, digest) else FlowCopy(port=port))
 
     async def _has_processed_sb(self) -> bool:
-        """ovn-controller replies only between its passes, so it then has what the agent has known for a while."""
+        """ovn-controller replies only between its passes. It may have postponed one, so the standby asks again."""
         controller, forwarding = self._chassis.controller_spec, self._chassis.forwarding
         if forwarding.decision.is_outdated or not await state.can_reinstall(controller):
             return False
@@ -56,7 +54,7 @@ class Provider:
         known = self._catalog.ports.get(port)
         if known is None or known.digest != digest or not self._catalog.is_current:
             return False
-        return self._catalog.age_s(port) >= SETTLE_S and self._announcer.is_installed(known.ingress)
+        return time.monotonic() >= self._catalog.settled_s(port) and self._announcer.is_installed(known.ingress)
 
 
 async def _read(bridge: Connection, port: Takeover, meter_names: dict[int, str]) -> FlowCopy:

@@ -37,7 +37,10 @@ PREPARED, COMMITTED, WITHDRAWN = "takeover.prepared", "takeover.committed", "tak
 POLL_S, BUSY_POLL_S = 2.0, 0.02
 RETRY_S = 30.0
 SECOND_COPY_S = 15.0
-"""Flows are copied again after this time. By then, an ovn-controller has noticed that its SB member hangs."""
+"""Flows are copied again after this time until two copies are equal.
+
+By then, an ovn-controller has noticed that its SB member hangs, or has made a pass that it had postponed.
+"""
 ANSWER_S = 60.0
 PORTS_PER_REQUEST = 100
 MAX_REASONS = 5
@@ -53,6 +56,8 @@ class _Origin:
 
     controller: daemon.Running | None
     """The local ovn-controller, whose numbers of zones and meters they have."""
+    asked_s: float
+    """It has computed what SB had by then. A commit also uses its routes and policies, which are not copied."""
     lasts_s: float
     """How long the switch is sure to keep them open."""
 
@@ -67,9 +72,14 @@ class _Bundle:
     origin: _Origin
     active: str
     """The gateway that last had the port, which may be another than the one that has given the flows."""
-    renew_s: float
+    is_confirmed: bool
+    """Whether an earlier copy had the same flows."""
     due_s: float | None = None
     committed_s: float | None = None
+
+    @property
+    def renew_s(self) -> float:
+        return self.origin.asked_s + (self.origin.lasts_s if self.is_confirmed else SECOND_COPY_S)
 
 
 class Standby:
@@ -139,7 +149,9 @@ class Standby:
 
     def _is_over(self, port: str, bundle: _Bundle, controller: daemon.Running | None) -> bool:
         known = self._catalog.ports.get(port)
-        if known is None or (known.digest, controller) != (bundle.digest, bundle.origin.controller):
+        if known is None or known.problem or (known.digest, controller) != (bundle.digest, bundle.origin.controller):
+            return True
+        if bundle.committed_s is None and bundle.origin.asked_s < self._catalog.settled_s(port):
             return True
         has_expired = bundle.due_s is not None and time.monotonic() - bundle.due_s >= LIFETIME_S
         if has_expired or self._announcer.is_installed(known.ingress):
@@ -215,9 +227,9 @@ class Standby:
         known, now_s = self._catalog.ports[port], time.monotonic()
         digest, retry_s, _ = self._refused.get(port, ("", 0.0, ""))
         is_refused = known.problem or (digest == known.digest and now_s < retry_s)
-        is_fresh = port in self._bundles and now_s < self._bundles[port].renew_s
+        due_s = self._bundles[port].renew_s if port in self._bundles else self._catalog.settled_s(port)
         # A gateway that has just handed the port over does not have the flows of a standby yet.
-        return not (is_fresh or is_refused or self._announcer.is_installed(known.ingress))
+        return not (now_s < due_s or is_refused or self._announcer.is_installed(known.ingress))
 
     def _refuse(self, port: Takeover, problem: str, for_s: float = RETRY_S) -> None:
         self._refused[port.port] = port.digest, time.monotonic() + for_s, problem
@@ -228,7 +240,10 @@ class Standby:
             raise ValueError(f"takeovers are not prepared with OVN {version}")
         if (said := self._peers.messages.get(source)) is None or not said.gives_flows:
             raise ValueError("its agent does not offer them")
-        origin = _Origin(controller=daemon.find(spec), lasts_s=await self._idle_timeout_s() / 2)
+        asked_s = time.monotonic()
+        origin = _Origin(controller=daemon.find(spec), asked_s=asked_s, lasts_s=await self._idle_timeout_s() / 2)
+        if not await state.can_reinstall(spec):
+            raise ValueError("this gateway's ovn-controller is paused, or has no SB")
         meters = {name: number for number, name in (await state.numbered(spec, "meter")).items()}
         async with asyncio.timeout(ANSWER_S), Connection(self._socket, OPENFLOW15) as own:
             with closing(await self._connect[source]()) as channel:
@@ -237,11 +252,17 @@ class Standby:
                     copy = await channel.receive()
                     if not isinstance(copy, FlowCopy) or copy.port != port.port:
                         raise ValueError("invalid message")
-                    if copy.problem:
-                        self._refuse(port, copy.problem)
-                    elif copy.flows:
+                    if copy.flows:
                         local = Local(flows=await _physical_flows(own, port), meters=meters, free_groups=self._groups)
                         await self._load(bridge, port, copy, local, origin, source=source)
+                    else:
+                        self._note_no_flows(bridge, port, copy.problem)
+
+    def _note_no_flows(self, bridge: Bundles, port: Takeover, problem: str) -> None:
+        if problem:
+            self._refuse(port, problem)
+        if (first := self._bundles.get(port.port)) and not first.is_confirmed and first.due_s is None:
+            self._drop(bridge, [port.port])
 
     async def _load(
         self, bridge: Bundles, port: Takeover, copy: FlowCopy, local: Local, origin: _Origin, *, source: str
@@ -253,9 +274,9 @@ class Standby:
         except ValueError as error:
             self._refuse(port, str(error))
             return
-        renew_s = time.monotonic() + (origin.lasts_s if port.port in self._bundles else SECOND_COPY_S)
+        is_same = port.port in self._bundles and self._bundles[port.port].content.fingerprint == content.fingerprint
         bundle = _Bundle(
-            number=number, digest=port.digest, content=content, origin=origin, active=source, renew_s=renew_s
+            number=number, digest=port.digest, content=content, origin=origin, active=source, is_confirmed=is_same
         )
         try:
             if problem := await bridge.load(bundle.number, messages):

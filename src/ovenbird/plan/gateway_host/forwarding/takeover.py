@@ -22,6 +22,7 @@ _DEPENDS_ON_MORE = re.compile(r"!\s*is_chassis_resident|!\s*\([^)]*is_chassis_re
 _ADDRESS_SET = re.compile(r"\$([\w.]+)")
 _TUNNEL_ERRORS = re.compile(r'icmp4.code == 4.* && !is_chassis_resident\("[^"]*"\) && flags.tunnel_rx == 1$')
 """This flow passes on the errors of a standby's tunnel to the active gateway, which a takeover no longer uses."""
+_NEIGHBOR = re.compile(r'outport == "[^"]*" && (xx)?reg0 == [0-9a-f.:]+')
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +60,11 @@ def address_sets(match: str) -> tuple[str, ...]:
 def is_copyable(match: str) -> bool:
     """Return whether a logical flow is the same on whichever gateway its one port is."""
     return len(set(_RESIDENT.findall(match))) == 1 and not _DEPENDS_ON_MORE.search(match)
+
+
+def is_neighbor_entry(match: str) -> bool:
+    """Return whether a router's logical flow only resolves the address of a port. These change most often."""
+    return bool(_NEIGHBOR.fullmatch(match))
 
 
 def cookie_of(uuid: str) -> int:
