@@ -1,7 +1,6 @@
 """Queries this host's daemons for the host report. A failed query means unknown, never down."""
 
 import asyncio
-import re
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -9,6 +8,7 @@ from typing import TYPE_CHECKING
 from ovenbird import __version__
 from ovenbird.central.tier import DatabaseServer, Tier
 from ovenbird.host.switch.database import is_offloaded
+from ovenbird.install.programs import version_in
 from ovenbird.model.cluster import Database
 from ovenbird.model.lenient_json import NOT_KNOWN
 from ovenbird.model.records.clients import access_digest
@@ -30,7 +30,7 @@ from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.cpu_slice import missing_priority
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
-from ovenbird.process.daemons.hang_detector import liveness_of
+from ovenbird.process.daemons.hang_detector import is_silent, liveness_of
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird.process.system.packages import are_half_upgraded
@@ -43,10 +43,9 @@ lazy from ovenbird.host.gateways.probes.cpu_pressure import CpuPressureMonitor
 if TYPE_CHECKING:
     from ovenbird.host.bgp.bird import Bird
 
-QUERY_S, SILENT_QUERY_S = 2.0, 0.2
+QUERY_S = 2.0
 PROMPT_S, MAX_AGE_S = 0.05, 5.0
 """How long a chassis' report waits for the daemons, and for how long it may use their previous responses instead."""
-_VERSION = re.compile(r"\d+(\.\d+)+")
 _known_versions: dict[Path, tuple[Running, str]] = {}
 """Pid file of a daemon -> the process that was queried, and its version."""
 
@@ -132,9 +131,14 @@ def _explained(spec: DaemonSpec, report: DaemonReport) -> DaemonReport:
     return replace(report, not_repaired=why) if report.pid and (why := repairs.withheld(spec)) else report
 
 
-def _timeout_s(spec: DaemonSpec) -> float:
-    """Return how long to wait for a daemon. One that is known to be silent must not delay the heartbeat."""
-    return QUERY_S if liveness_of(spec).activity is Activity.RESPONDS else SILENT_QUERY_S
+async def _ask(spec: DaemonSpec, command: str) -> str | None:
+    """Return a daemon's reply, or None if there is none."""
+    if is_silent(spec):
+        return None
+    try:
+        return await daemon.appctl(spec, command, timeout_s=QUERY_S)
+    except OvsdbError, OSError:
+        return None
 
 
 async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
@@ -148,13 +152,10 @@ async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonRep
     known = _known_versions.get(spec.pidfile)
     if answered and known is not None and known[0] == running:
         return DaemonReport(pid=running.pid, alive=True), known[1]
-    try:
-        version = await daemon.appctl(spec, "version", timeout_s=_timeout_s(spec))
-    except OvsdbError, OSError:
+    if (reply := await _ask(spec, "version")) is None:
         return DaemonReport(pid=running.pid), ""
-    found = _VERSION.search(version)
-    _known_versions[spec.pidfile] = (running, found[0] if found else "")
-    return DaemonReport(pid=running.pid, alive=True), found[0] if found else ""
+    _known_versions[spec.pidfile] = running, version_in(reply)
+    return DaemonReport(pid=running.pid, alive=True), version_in(reply)
 
 
 def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:
@@ -167,8 +168,10 @@ def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:
 
 
 async def _member_report(member: DatabaseServer) -> MemberReport:
+    if is_silent(member.spec):
+        return MemberReport(status=NOT_KNOWN)
     try:
-        async with asyncio.timeout(_timeout_s(member.spec)):
+        async with asyncio.timeout(QUERY_S):
             status = await member.status()
     except OvsdbError, OSError:
         return MemberReport(status=NOT_KNOWN)
@@ -176,15 +179,9 @@ async def _member_report(member: DatabaseServer) -> MemberReport:
 
 
 async def _northd_state(spec: DaemonSpec) -> NorthdState:
-    try:
-        return parse_northd(await daemon.appctl(spec, "status", timeout_s=_timeout_s(spec)))
-    except OvsdbError, OSError:
-        return NorthdState.UNKNOWN
+    return NorthdState.UNKNOWN if (reply := await _ask(spec, "status")) is None else parse_northd(reply)
 
 
 async def _connection_status(spec: DaemonSpec) -> str:
     """Return connected, not connected or unknown (ovn-controller(8), `connection-status`)."""
-    try:
-        return (await daemon.appctl(spec, "connection-status", timeout_s=_timeout_s(spec))).strip()
-    except OvsdbError, OSError:
-        return NOT_KNOWN
+    return NOT_KNOWN if (reply := await _ask(spec, "connection-status")) is None else reply.strip()

@@ -28,6 +28,9 @@ DAEMON_KILLED = "daemon.hung_killed"
 KILLED_EVENTS = {"ovn-northd": "northd.hung_ended", "ovn-controller": "fitness.hung_controller_ended"}
 RESPONSE_TIMEOUT_S = 0.5
 URGENT_POLL_S, POLL_S, SILENT_POLL_S = 1.0, 5.0, 0.2
+CURRENT_S = 2.0
+"""An older check may have been of the daemon's predecessor."""
+_NOT_SILENT = Activity.RESPONDS, Activity.UNREACHABLE
 _REQUEST = b'{"id":0,"method":"version","params":[]}'
 
 _log = logging.getLogger(__name__)
@@ -38,6 +41,16 @@ def liveness_of(spec: DaemonSpec) -> Liveness:
     """Return what the last check of a daemon has found."""
     detector = _detectors.get(spec.pidfile)
     return detector.liveness if detector is not None else Liveness()
+
+
+def is_silent(spec: DaemonSpec) -> bool:
+    """Return whether a daemon has not answered the request of its detector, so that no other needs to be sent.
+
+    An abandoned request stays in the daemon's queue. The daemon accepts ten in each iteration, so many would delay
+    the commands that matter.
+    """
+    liveness = liveness_of(spec)
+    return liveness.activity not in _NOT_SILENT and time.monotonic() - liveness.at_s < CURRENT_S
 
 
 def detector_of(spec: DaemonSpec) -> HangDetector:
@@ -95,9 +108,8 @@ class HangDetector:
         """Check the daemon whenever no other task has, until cancelled."""
         while True:
             poll_s = URGENT_POLL_S if self.spec.if_hung is HUNG_AND_BLOCKING else POLL_S
-            is_silent = self.liveness.activity not in (Activity.RESPONDS, Activity.UNREACHABLE)
             checked_s = self.liveness.at_s
-            await asyncio.sleep(SILENT_POLL_S if is_silent else poll_s)
+            await asyncio.sleep(poll_s if self.liveness.activity in _NOT_SILENT else SILENT_POLL_S)
             if self.liveness.at_s == checked_s and not self._lock.locked():
                 await self.check()
 

@@ -29,6 +29,8 @@ NOT_RESUMED = "controller.not_resumed"
 PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
 """The watchdog resumes ovn-controller as soon as the agent has exited, or has not shown up for this long."""
+WATCHDOG_ATTEMPTS = 120
+"""A connection is refused while the queue of a computing ovn-controller is full."""
 PAUSE_TIMEOUT_S = 2.0
 """Leaves time to acknowledge a pause, and to have it renewed, before it ends."""
 RETRY_S = 0.2
@@ -59,10 +61,10 @@ async def _hold(forwarding: Forwarding, pause: AbstractAsyncContextManager[bool]
 @asynccontextmanager
 async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
     """Pause ovn-controller while the block runs. Yields False if it is not running or rejects the command."""
-    if daemon.find(controller) is None:  # or resuming it would fail, and the caller would wait for the watchdog
+    if (running := daemon.find(controller)) is None:
         yield False
         return
-    watchdog = await _start_watchdog(controller)
+    watchdog = await _start_watchdog(controller, running.pid)
     assert watchdog.stdin is not None
     feeding = asyncio.create_task(_feed(watchdog.stdin))
     try:
@@ -117,12 +119,16 @@ async def _pause(controller: DaemonSpec) -> bool:
     return True
 
 
-async def _start_watchdog(controller: DaemonSpec) -> asyncio.subprocess.Process:
+async def _start_watchdog(controller: DaemonSpec, pid: int) -> asyncio.subprocess.Process:
     """Start a process that resumes ovn-controller if this agent dies or hangs."""
-    running = daemon.find(controller)
-    control = controller.control.replace("{pid}", str(running.pid) if running else "none")
+    control = controller.control.replace("{pid}", str(pid))
     appctl = "ovs-appctl --timeout=5 --target"
-    script = f'while read -r -t {WATCHDOG_S}; do :; done; {appctl} "$0" {RESUME}; {appctl} "$0" {RECOMPUTE}'
+    script = (
+        f"while read -r -t {WATCHDOG_S}; do :; done;"
+        f" for _ in {{1..{WATCHDOG_ATTEMPTS}}}; do"
+        f' {appctl} "$0" {RESUME} && break; kill -0 {pid} || exit; sleep 1; done;'
+        f' {appctl} "$0" {RECOMPUTE}'
+    )
     pipe, quiet = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
     return await asyncio.create_subprocess_exec(
         "bash", "-c", script, control, stdin=pipe, stdout=quiet, stderr=quiet, start_new_session=True
