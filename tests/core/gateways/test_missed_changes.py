@@ -205,3 +205,12 @@ def test_router_stays_with_its_new_gateway_between_two_computations():
         decision = priorities.decide(moved, memory, gateways, now_s)
         assert decision.order[0] == first, now_s
         memory = decision.memory
+
+
+def test_router_returns_if_its_new_gateway_never_finishes_computing():
+    gateways = Gateways(healthy_since_s={"g1": 0}, busy=frozenset({"g2"}))
+    moved = RouterState(
+        name="r", order=("g2", "g1"), eligible=frozenset({"g1", "g2"}), preferred="g2", missed={"g2": ("g1", "g2")}
+    )
+    memory = priorities.FailbackState(changed_s=10, unclaimed_s=10)
+    assert [priorities.decide(moved, memory, gateways, now_s).order[0] for now_s in (39, 40)] == ["g2", "g1"]

@@ -44,6 +44,12 @@ def test_router_with_more_ports_than_the_batch_size_still_moves():
     assert batches(waiting(*ports)) == [ports]
 
 
+def test_batch_has_one_old_gateway():
+    orders = waiting("a", "b", "c")
+    orders.waiting["b"] = Move("b", "g3", "g2")
+    assert batches(orders) == [["a", "c"], ["b"]]
+
+
 def test_obsolete_move_is_dropped():
     orders = waiting("r1", "r2")
     overruled = Placement(routers={**orders.placement.routers, "r1": (("g3", 100),)})

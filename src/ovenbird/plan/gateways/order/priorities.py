@@ -34,6 +34,8 @@ FRESH_S = 0.1
 """A confirmation that has arrived this shortly before a change became due spares it a round trip."""
 UNCLAIMED_S = 2.0
 """How long a gateway may take to claim a router before the router returns to a working one that it has left."""
+MAX_BUSY_S = 30.0
+"""The same for a gateway whose ovn-controller keeps computing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,7 +122,7 @@ def decide(
     # An operator's request restarts the wait, even if the requested gateway is already first.
     if first != leader or first == router.requested:
         adopted_s = now_s if cause is Cause.FAILOVER else memory.adopted_s
-        memory = replace(memory, changed_s=now_s, settled=router.active == first, adopted_s=adopted_s)
+        memory = replace(memory, changed_s=now_s, settled=router.active == first, adopted_s=adopted_s, busy_s=-math.inf)
     memory = replace(memory, asked_s=asked_s if first == leader else None)
     if first == leader:
         cause = None
@@ -233,7 +235,8 @@ def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_
     due_s = memory.changed_s + UNCLAIMED_S
     if unaware not in gateways.without_sb:
         # At a large site, it responds briefly between several computations, and claims the router only after the last.
-        due_s = max(due_s, memory.unclaimed_s + UNCLAIMED_S, memory.busy_s + PENDING_S)
+        busy_until_s = min(memory.busy_s + PENDING_S, memory.changed_s + MAX_BUSY_S)
+        due_s = max(due_s, memory.unclaimed_s + UNCLAIMED_S, busy_until_s)
     if now_s < due_s:
         return None
     # A healthy or busy gateway may only be slow, and any other that has to take the router over would be as slow.

@@ -38,7 +38,7 @@ def begin_batch(orders: Orders, held: Collection[str] = ()) -> tuple[Orders, tup
 
     batch: list[Move] = []
     for moves in by_owner.values():
-        if any(move.router in held or _is_opposed(move, batch) for move in moves):
+        if any(move.router in held or _needs_another_batch(move, batch) for move in moves):
             continue
         if batch and len(batch) + len(moves) > BATCH_SIZE:
             break
@@ -48,9 +48,11 @@ def begin_batch(orders: Orders, held: Collection[str] = ()) -> tuple[Orders, tup
     return replace(orders, waiting=waiting, is_unwritten=orders.is_unwritten or bool(batch)), tuple(batch)
 
 
-def _is_opposed(move: Move, batch: Collection[Move]) -> bool:
-    """Whether a gateway would both take and lose a port. It could not be paused, so it would drop packets."""
-    return any(move.before == other.after or move.after == other.before for other in batch)
+def _needs_another_batch(move: Move, batch: Collection[Move]) -> bool:
+    # A gateway that both takes and loses a port could not be paused, so it would drop packets.
+    is_opposed = any(move.before == other.after or move.after == other.before for other in batch)
+    # If one of several old gateways resumed early, the senders could follow it only at the cost of the others.
+    return is_opposed or (bool(batch) and all(move.before != other.before for other in batch))
 
 
 def awaits_sessions(move: Move, senders: Collection[str], reports: Mapping[str, HostFacts], healthy_s: float) -> bool:
