@@ -46,6 +46,11 @@ class Case:
         return self.route.partition(" ")[0]
 
     @property
+    def is_change(self) -> bool:
+        """Whether it may give the controller and OVN work that outlasts the request."""
+        return self.method != "GET" and not (self.body or {}).get("dry_run") and not self.is_refused
+
+    @property
     def target(self) -> str:
         """The path to request."""
         return self.path or self.route.partition(" ")[2]
@@ -87,6 +92,11 @@ def _objects(site: Site, rows: Any) -> Iterator[Case]:
     yield _apply("apply of one port", "{kind: Port, name: extra, spec: {network: r0-n0}}", dry_run=False)
     yield Case("POST /v1/wait", {"timeout_s": 120})
     yield Case("POST /v1/delete", {"objects": [{"kind": "Port", "name": "extra"}]}, label="one port")
+    twice = replace(site, ports=2 * site.ports).documents()
+    known = {(each["kind"], each["name"]) for each in site.documents()}
+    more = json.dumps([each for each in twice if (each["kind"], each["name"]) not in known])
+    yield _apply("apply of as many ports again", more, dry_run=False)
+    yield Case("POST /v1/delete", {"documents": [{"text": more}]}, label="those ports")
     forced = {"force": True, **_DRY}
     yield Case("POST /v1/delete", {"documents": [{"text": manifest}], "detach": True, **forced}, label="plan of all")
     yield Case("GET /v1/history", path="/v1/history?revision={declared}")

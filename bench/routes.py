@@ -6,36 +6,47 @@ It uses the lab of `bench.failover`, and prints one JSON line for each request o
 sent by 50 readers at once. Meanwhile another process asks the same agent for `/health/live` every 10 ms. The longest
 wait for that, `stall_ms`, is how much later the controller could have noticed a failure. The commands of
 `bench.command_cases` follow.
+
+Each slow request is then sent again, and halfway through it the gateway with the routers loses its uplink. `acted_ms`
+is the time until their new priorities are in NB.
 """
 
 import argparse
+import json
 import multiprocessing
 import os
+import statistics
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from datetime import datetime
+from functools import partial
 from multiprocessing.sharedctypes import Synchronized
 from pathlib import Path
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.command_cases import COMMANDS, MANIFEST
-from bench.failover import DEDICATED, READY_S, await_rest, declare
+from bench.failover import DEDICATED, READY_S, await_rest, declare, gather_routers
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.route_cases import Case, cases
 from bench.sites import SITES, Site
+from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.client.client import Client, connection_to
+from ovenbird.controller.events import GATEWAY_UNFIT, NB_COMMITTED
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.database import ovenbird_rows
+from ovenbird_lab.lab.faults import LinkDown, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.spec import from_yaml
 
 READERS = 50
 PROBE_S = 0.01
+SLOW_S = 0.5
 _ROWS = {"Object": ("kind", "name", "spec", "assigned", "revision"), "Attachment": ("port", "node", "spec", "status")}
 
 
@@ -75,25 +86,71 @@ def _send(socket: Path, case: Case, declared: int) -> str:
     return ""
 
 
+def _logged_s(central: Node, event: str, since_s: float, detail: str = "") -> float:
+    """Wait for an event of the controller, and return its Unix time."""
+
+    def first() -> float | None:
+        lines = (line for line in complete_lines(central.logs()["agent"]) if f'"{event} ' in line and detail in line)
+        times_s = (datetime.fromisoformat(json.loads(line)["at"]).timestamp() for line in lines)
+        return next((at_s for at_s in times_s if at_s >= since_s), None)
+
+    return eventually_sync(first, within_s=READY_S, every_s=0.2)
+
+
+def _load(lab: Lab, case: Case, count: int, declared: int) -> tuple[list[str], float]:
+    """Send requests at once, and return their errors and their time. A change is followed until NB has it."""
+    (socket,), began_s = lab.central_sockets(), time.monotonic()
+    with ThreadPoolExecutor(count) as readers:
+        errors = list(readers.map(_send, [socket] * count, [case] * count, [declared] * count))
+    took_s = time.monotonic() - began_s
+    if case.is_change:
+        revision = Client([socket]).get("/v1/objects?kind=Host")["revision"]
+        _logged_s(lab.node("c1"), NB_COMMITTED, 0, f" revision={revision} ")
+    return errors, took_s
+
+
+def _acted_ms(lab: Lab, load: Callable[[], object], after_s: float) -> int:
+    """Return how long the controller takes to act on a failure that happens during a load."""
+    gateway, central = gather_routers(lab), lab.node("c1")
+    await_rest(lab)
+    with ThreadPoolExecutor(1) as sender:
+        sent = sender.submit(load)
+        time.sleep(after_s)
+        failed_s = time.time()
+        LinkDown(lab=lab, node=gateway, interface="eth1").inject()
+        acted_s = _logged_s(central, NB_COMMITTED, _logged_s(central, GATEWAY_UNFIT, failed_s))
+        sent.result()
+    heal(lab)
+    return round(1000 * (acted_s - failed_s))
+
+
 def measure(lab: Lab, site: Site, name: str, only: str) -> None:
-    """Print the result of each request."""
+    """Print the result of each request, and then that of a failure during each slow one."""
     (socket,), central = lab.central_sockets(), lab.node("c1")
     agent, declared = central.daemon("agent").pid, Client([socket]).get("/v1/objects")["revision"]
     rows = {table: ovenbird_rows(central, table, *columns) for table, columns in _ROWS.items()}
-    with _probing(socket) as longest_s, ThreadPoolExecutor(READERS) as readers:
+    slow: dict[str, tuple[Callable[[], object], float]] = {}
+    with _probing(socket) as longest_s:
         for case in (each for each in cases(site, rows) if only in str(each)):
             for count in (1, READERS) if case.method == "GET" and case.label != "first" else (1,):
                 began_s, cpu_s, longest_s.value = time.monotonic(), process_counters(agent)[0], 0.0
-                errors = list(readers.map(_send, [socket] * count, [case] * count, [declared] * count))
-                took_s, cpu_s = time.monotonic() - began_s, process_counters(agent)[0] - cpu_s
+                errors, took_s = (load := partial(_load, lab, case, count, declared))()
+                loaded_s, cpu_s = time.monotonic() - began_s, process_counters(agent)[0] - cpu_s
                 Client([socket]).get("/health/live", timeout_s=READY_S)  # the probe's last wait has ended too
                 results = {"name": f"{case}, site {name}", "readers": count, "ms": round(1000 * took_s)}
                 results |= {"agent_cpu_ms": round(1000 * cpu_s), "stall_ms": round(1000 * longest_s.value)}
                 unexpected = [error for error in errors if bool(error) != case.is_refused]
                 results |= {"unexpected": len(unexpected)} | ({"error": unexpected[0]} if unexpected else {})
                 print_line(results, Goal("stall_ms", "<=", 200), Goal("unexpected", "<=", 0))
-            if case.method != "GET" and not (case.body or {}).get("dry_run") and not case.is_refused:
+                if loaded_s >= SLOW_S:
+                    slow[f"{case}, site {name}"] = load, loaded_s / 2
+            if case.is_change:
                 await_rest(lab)
+    idle_ms = statistics.median(_acted_ms(lab, lambda: None, 0) for _ in range(3)) if slow else 0
+    for label, (load, after_s) in slow.items():
+        acted_ms = _acted_ms(lab, load, after_s)
+        results = {"name": f"failure during {label}", "acted_ms": acted_ms, "idle_ms": idle_ms}
+        print_line(results | {"later_ms": acted_ms - idle_ms}, Goal("later_ms", "<=", 200))
 
 
 def _run(central: Node, line: str) -> tuple[int, str]:
