@@ -85,10 +85,4 @@ def _in_child(state: DeclaredState, steps: Validation) -> Admission | ApplyOutco
 
 
 def _with_view(admission: Admission, state: DeclaredState) -> Admission:
-    view = Draft(state.inventory)
-    for change in admission.effective:
-        if change.new is None:
-            view.remove(change.key)
-        else:
-            view.put(change.new)
-    return replace(admission, view=view)
+    return replace(admission, view=Draft(state.inventory, {each.key: each.new for each in admission.effective}))

@@ -394,13 +394,16 @@ class Inventory(_Indexed):
 class Draft(_Indexed):
     """A base inventory plus changes. The draft only reads the base, which must not change while the draft is in use."""
 
-    def __init__(self, base: Inventory) -> None:
+    def __init__(self, base: Inventory, changes: Mapping[Key, Declared | None] | None = None) -> None:
+        """In `changes`, None removes an object."""
         self._base = base
         self._changed: dict[Key, Declared | None] = {}
         self._added: _Members = {}
         self._removed: dict[Term, set[Key]] = {}
         self._bitmaps: dict[tuple[Key, int], int] = {}
         self._results = {}
+        for key, declared in (changes or {}).items():
+            self._replace(key, declared)
 
     def get(self, key: Key) -> Declared | None:
         """Return the draft's version of the object, or None."""
