@@ -6,6 +6,7 @@
 
 The outage is the longest gap in the pings from and to workloads behind a sample of the routers. The events take turns.
 The pauses of a switch are no fault of the gateway, and must cost no more than with stock OVN.
+`stock-bystanders` moves only the routers without traffic. Its gaps are the lab's own, which no drain can avoid.
 
     .venv/bin/python -m bench.failover [--sites NAME...] [--hosts NAME...] [--events NAME...] [--runs N] [--unprepared]
 
@@ -34,6 +35,7 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.host.gateways.takeover.standby import PREPARED
 from ovenbird.model.cluster import Database, Role
+from ovenbird.plan.objects.rows import OWNER
 from ovenbird.process.procfs import main_ticks
 from ovenbird.process.system.keys import command_options
 from ovenbird_lab.drill.guarantees.ordinary.events import external_pause, underlay_pause
@@ -41,6 +43,7 @@ from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
 from ovenbird_lab.drill.record.outage import largest, loss
 from ovenbird_lab.drill.run.baseline import Baseline
+from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.faults import FlowsLost, LinkDown, NextHopCut, Partition, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
@@ -214,10 +217,14 @@ def _require_all_routers(lab: Lab, gateway: str) -> None:
     assert counts[gateway] == sum(counts.values()), f"routers have left {gateway}: {counts}"
 
 
-def _lower_priorities(lab: Lab, gateway: str) -> None:
+def _lower_priorities(lab: Lab, gateway: str, *, only_unused: bool = False) -> None:
     nbctl = ["ovn-nbctl", *command_options(lab.spec.cluster(), Database.NB)]
     central = next(node for node in lab.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles)
-    found = central.run([*nbctl, "--bare", "--columns=_uuid", "find", "HA_Chassis", f"chassis_name={gateway}"])
+    conditions = [f"chassis_name={gateway}"]
+    if only_unused:
+        used = {row["port"].partition("-")[0] for row in ovenbird_rows(central, "Attachment", "port")}
+        conditions += (f"external_ids:{OWNER}!=Router/{router}" for router in used)
+    found = central.run([*nbctl, "--bare", "--columns=_uuid", "find", "HA_Chassis", *conditions])
     commands = (("--", "set", "HA_Chassis", row, "priority=0") for row in found.stdout.split())
     done = central.run([*nbctl, *chain.from_iterable(commands)])
     assert done.ok, found.stderr + done.stderr
@@ -234,6 +241,7 @@ EVENTS = {
     "uplink": Event(happen=_cut_uplink),
     "drain": Event(happen=drain, after=undrain),
     "stock-drain": Event(before=_stop_agents, happen=_lower_priorities),
+    "stock-bystanders": Event(before=_stop_agents, happen=partial(_lower_priorities, only_unused=True)),
     "next-hop": Event(happen=lambda lab, gateway: NextHopCut(lab=lab, node=gateway).inject()),
     "cut-from-hosts": Event(happen=_cut_from_hosts),
     "flows": Event(happen=lambda lab, gateway: FlowsLost(lab=lab, node=gateway).inject()),
@@ -247,6 +255,7 @@ USUAL_EVENTS = ("power", "stock-power", "uplink", "drain")
 def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -> int:
     """Return the outage of one event."""
     gateway = gather_routers(lab, layout)
+    await_rest(lab)
     if lab.spec.gateways.prepare_takeover:
         await_prepared(lab, gateway)
     _require_all_routers(lab, gateway)
