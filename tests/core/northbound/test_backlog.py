@@ -1,5 +1,7 @@
 """A large change reaches NB in parts that never conflict, and that end with the rows of a single transaction."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,7 +10,7 @@ from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, SAMPLE, VM1, declared
 
 from ovenbird.controller.reconcile.backlog import weight
 from ovenbird.controller.reconcile.worklist import Worklist
-from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, Network, Port, SecurityGroup
+from ovenbird.model.objects.kinds import Declared, FloatingIP, Key, Network, Port, Route, SecurityGroup
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.objects.inventory import Inventory
@@ -106,8 +108,9 @@ def test_changes_to_existing_objects_stay_together():
 def test_urgent_batch_has_only_the_routers_that_exist():
     controller = Controller(SAMPLE, part=3)
     controller.declare(site([1, 2]))
-    controller.write_part()
-    controller.work.again([R1.key, Key("Router", "t1"), Key("Router", "t2")])
+    while not controller.write_part():
+        pass
+    controller.work.again([R1.key, Key("Router", "t1")])
     assert controller.write_part(is_urgent=True) == {R1.key}
     controller.write_all()
 
@@ -118,3 +121,14 @@ def test_object_that_waits_is_not_repaired_as_drift():
     controller.write_part()
     controller.work.suspect([Key("Network", "t1")])
     assert not controller.work.take(controller.inventory, controller.nb.index).suspects
+
+
+def test_edited_object_does_not_go_ahead_of_the_rest_of_its_change():
+    controller = Controller(SAMPLE, part=3)
+    port = declared("vm1", Port(network="blue", security_groups=("t1",)), address="192.168.1.11", mac=VM1.assigned.mac)
+    router = replace(R1, spec=R1.spec.model_copy(update={"routes": (Route(to="10.9.0.0/16", via="192.168.1.9"),)}))
+    controller.declare([*site([1, 2]), port, router])
+    controller.work.again([port.key])
+    assert not controller.write_part()
+    controller.work.again([router.key])
+    assert controller.write_part(is_urgent=True) >= {router.key, port.key, Key("SecurityGroup", "t1")}

@@ -4,6 +4,7 @@ Only additions and deletions are divided. The changes to existing rows stay toge
 rules is ever in effect.
 """
 
+import math
 from collections.abc import Iterable, Sequence
 
 from ovenbird.model.objects.kinds import Key
@@ -14,6 +15,8 @@ PARENTS = "ExternalNetwork", "Router", "Network", "SecurityGroup"
 LEAVES = "Port", "FloatingIP", "LoadBalancer"
 ORDER = (*PARENTS, *LEAVES)
 """The rows of each kind need only those of earlier kinds."""
+PLACED = "ExternalNetwork", "Router"
+"""The kinds whose rows have the gateways' priorities."""
 PART = 400
 """The `weight` of one transaction, which takes about 0.1 s."""
 PARENT_WEIGHT = 10
@@ -58,7 +61,8 @@ class Backlog:
         # Either way, an address is released before it is used again.
         for key in deleted if self._deletes else added:
             self._queued[key.kind][key] = None
-        self._unchecked |= dict.fromkeys((*others, *(added if self._deletes else deleted)))
+        others += added if self._deletes else deleted
+        self._unchecked |= dict.fromkeys(sorted(others, key=lambda key: key.kind in PLACED))  # the last come first
 
     def take_unchecked(self) -> list[Key]:
         """Remove and return the next objects to compare with NB. Pass those that differ to `keep`."""
@@ -82,8 +86,12 @@ class Backlog:
                 together.clear()
         return frozenset(part)
 
+    def take_all(self) -> frozenset[Key]:
+        """Remove and return all objects."""
+        return frozenset(_taken([self._unchecked, self._differing, *self._queued.values()], math.inf))
 
-def _taken(queues: Sequence[dict[Key, None]], budget: int) -> list[Key]:
+
+def _taken(queues: Sequence[dict[Key, None]], budget: float) -> list[Key]:
     found = []
     for queue in queues:
         while queue and budget > 0:

@@ -193,7 +193,8 @@ class Reconciler:
         await self._nb.settle(self._leadership.confirmed)
         if self._epoch != self._leadership.epoch:
             await self._take_over()
-        self._work.backlog.keep(await differing(self._work.backlog.take_unchecked(), self._plan))
+        unchecked = self._work.backlog.take_unchecked()
+        self._work.backlog.keep(await differing(unchecked, self._plan) | (self.problems.keys() & unchecked))
         self._place()
         self._work.again(self._holders.follow() | self._arrivals.follow())
         self._work.again(self._unreachable.follow(self._holders.announced))

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from ovenbird.controller.reconcile.backlog import ORDER, PART, Backlog, weight
+from ovenbird.controller.reconcile.backlog import ORDER, PART, PLACED, Backlog, weight
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.northbound.view import NbView
@@ -67,9 +67,10 @@ class Worklist:
         changed, again, suspects, backlog = self._dirty(inventory), self._again, self._suspects, self.backlog
         if backlog or weight(self._before) > 2 * backlog.part:
             backlog.add(changed, inventory, nb)
-            again = {key for key in again if key not in self._before and not backlog.is_queued(key)}
-            suspects = {key for key in suspects if key not in backlog}
-            changed = () if is_urgent else backlog.take()
+            # New priorities cannot wait, and the other changes of their router must not go ahead of the rest.
+            is_overtaken = any(key.kind in PLACED and key in backlog and not backlog.is_queued(key) for key in again)
+            again, suspects = ({key for key in keys if key not in backlog} for keys in (again, suspects))
+            changed = backlog.take_all() if is_overtaken else () if is_urgent else backlog.take()
         self._before, self._again, self._suspects = {}, set(), set()
         declared = frozenset((*again, *changed))
         return Batch(declared, frozenset(suspects) - declared, frozenset(changed))

@@ -30,7 +30,7 @@ PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
 """The watchdog resumes ovn-controller as soon as the agent has exited, or has not shown up for this long."""
 WATCHDOG_ATTEMPTS = 120
-"""A connection is refused while the queue of a computing ovn-controller is full."""
+"""A connection is refused while the queue of a computing ovn-controller is full. A command that times out is queued."""
 PAUSE_TIMEOUT_S = 2.0
 """Leaves time to acknowledge a pause, and to have it renewed, before it ends."""
 RETRY_S = 0.2
@@ -126,7 +126,7 @@ async def _start_watchdog(controller: DaemonSpec, pid: int) -> asyncio.subproces
     script = (
         f"while read -r -t {WATCHDOG_S}; do :; done;"
         f" for _ in {{1..{WATCHDOG_ATTEMPTS}}}; do"
-        f' {appctl} "$0" {RESUME} && break; kill -0 {pid} || exit; sleep 1; done;'
+        f' {appctl} "$0" {RESUME}; [ $? = 1 ] && kill -0 {pid} || break; sleep 1; done;'
         f' {appctl} "$0" {RECOMPUTE}'
     )
     pipe, quiet = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL

@@ -51,7 +51,9 @@ async def is_connected(controller: DaemonSpec) -> bool:
 
 async def can_reinstall(controller: DaemonSpec) -> bool:
     """Return whether a restart would bring the flows back: SB is reachable, and nobody has paused ovn-controller."""
-    return await is_connected(controller) and (await daemon.appctl(controller, "debug/status")).strip() == "running"
+    if not await is_connected(controller):
+        return False
+    return (await daemon.appctl_patiently(controller, "debug/status", idle_s=IDLE_S)).strip() == "running"
 
 
 async def numbered(controller: DaemonSpec, kind: str) -> dict[int, str]:

@@ -153,6 +153,8 @@ class Standby:
             return True
         if bundle.committed_s is None and bundle.origin.asked_s < self._catalog.settled_s(port):
             return True
+        if not bundle.is_confirmed and bundle.due_s is None and time.monotonic() > bundle.renew_s + SECOND_COPY_S:
+            return True
         has_expired = bundle.due_s is not None and time.monotonic() - bundle.due_s >= LIFETIME_S
         if has_expired or self._announcer.is_installed(known.ingress):
             return True
@@ -255,14 +257,8 @@ class Standby:
                     if copy.flows:
                         local = Local(flows=await _physical_flows(own, port), meters=meters, free_groups=self._groups)
                         await self._load(bridge, port, copy, local, origin, source=source)
-                    else:
-                        self._note_no_flows(bridge, port, copy.problem)
-
-    def _note_no_flows(self, bridge: Bundles, port: Takeover, problem: str) -> None:
-        if problem:
-            self._refuse(port, problem)
-        if (first := self._bundles.get(port.port)) and not first.is_confirmed and first.due_s is None:
-            self._drop(bridge, [port.port])
+                    elif copy.problem:
+                        self._refuse(port, copy.problem)
 
     async def _load(
         self, bridge: Bundles, port: Takeover, copy: FlowCopy, local: Local, origin: _Origin, *, source: str
