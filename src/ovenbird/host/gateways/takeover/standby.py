@@ -6,6 +6,7 @@ The flows are deleted as soon as ovn-controller has installed its own, or will n
 import asyncio
 import itertools
 import logging
+import math
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -153,8 +154,6 @@ class Standby:
             return True
         if bundle.committed_s is None and bundle.origin.asked_s < self._catalog.settled_s(port):
             return True
-        if not bundle.is_confirmed and bundle.due_s is None and time.monotonic() > bundle.renew_s + SECOND_COPY_S:
-            return True
         has_expired = bundle.due_s is not None and time.monotonic() - bundle.due_s >= LIFETIME_S
         if has_expired or self._announcer.is_installed(known.ingress):
             return True
@@ -201,6 +200,7 @@ class Standby:
             _log.info(COMMITTED, extra={"ports": len(replies) - len(errors), "took_ms": took_ms, "errors": errors[:1]})
 
     async def _prepare(self, bridge: Bundles) -> None:
+        asked_s: dict[str, float] = {}
         while True:
             await asyncio.sleep(POLL_S)
             if self._is_busy:
@@ -211,10 +211,12 @@ class Standby:
                 if (source := source_for(self._name, each.gateways, self._sessions)) in self._connect
             }
             by_source = defaultdict[str, list[Takeover]](list)
-            for port in filter(self._is_missing, wanted):
+            asked_s = {port: asked_s.get(port, -math.inf) for port in wanted}
+            for port in sorted(filter(self._is_missing, wanted), key=asked_s.__getitem__):  # each gets its turn
                 by_source[wanted[port]].append(self._catalog.ports[port])
             for source, ports in by_source.items():
                 asked = ports[:PORTS_PER_REQUEST]
+                asked_s |= dict.fromkeys((each.port for each in asked), time.monotonic())
                 try:
                     await first_of(self._fetch(bridge, source, asked), self._failure_of(source))
                 except (*BROKEN, *UNAVAILABLE) as error:
@@ -257,8 +259,17 @@ class Standby:
                     if copy.flows:
                         local = Local(flows=await _physical_flows(own, port), meters=meters, free_groups=self._groups)
                         await self._load(bridge, port, copy, local, origin, source=source)
-                    elif copy.problem:
-                        self._refuse(port, copy.problem)
+                    else:
+                        self._note_no_flows(bridge, port, copy.problem)
+
+    def _note_no_flows(self, bridge: Bundles, port: Takeover, problem: str) -> None:
+        if problem:
+            self._refuse(port, problem)
+        first = self._bundles.get(port.port)
+        # A gateway that is only busy gives the flows a moment later.
+        is_suspect = first and not first.is_confirmed and time.monotonic() > first.renew_s + SECOND_COPY_S
+        if first and is_suspect and first.due_s is None:
+            self._drop(bridge, [port.port])
 
     async def _load(
         self, bridge: Bundles, port: Takeover, copy: FlowCopy, local: Local, origin: _Origin, *, source: str
