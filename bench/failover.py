@@ -88,6 +88,7 @@ def declare(lab: Lab, site: Site, layout: Layout = DEDICATED) -> list[Stream]:
     api = Client(lab.central_sockets())
     body = {"documents": [{"file": "site", "text": site.manifest()}], "dry_run": False}
     api.post("/v1/apply", body, timeout_s=READY_S)
+    api.post("/v1/wait", {"timeout_s": READY_S}, timeout_s=2 * READY_S)
     hosts, streams = {}, []
     for turn, router in enumerate(site.sampled):
         server, client = port_name(router, 0), port_name(router, 1)
