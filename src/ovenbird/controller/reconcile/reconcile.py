@@ -2,9 +2,8 @@
 
 Changes to declared objects, hosts and NB are collected while the previous commit is in flight. Each iteration compiles
 the affected objects, compares them with NB, and commits the difference in one fenced transaction, so the work is
-proportional to the change. A large change takes several iterations (`backlog`). A slow background audit compares
-everything in slices, and any drift that it finds is an event. The reconciler must write NB only through
-`Leadership.commit`, and must never let one object block others.
+proportional to the change. A slow background audit compares everything in slices, and any drift that it finds is an
+event. The reconciler must write NB only through `Leadership.commit`, and must never let one object block others.
 """
 
 import asyncio
@@ -193,8 +192,6 @@ class Reconciler:
         await self._nb.settle(self._leadership.confirmed)
         if self._epoch != self._leadership.epoch:
             await self._take_over()
-        unchecked = self._work.backlog.take_unchecked()
-        self._work.backlog.keep(await differing(unchecked, self._plan) | (self.problems.keys() & unchecked))
         self._place()
         self._work.again(self._holders.follow() | self._arrivals.follow())
         self._work.again(self._unreachable.follow(self._holders.announced))
@@ -233,14 +230,12 @@ class Reconciler:
         is_next_due = scheduler.orders.waiting and self._planned_move.can_begin()
         moves = scheduler.begin_moves(held) if is_next_due else ()
         later = scheduler.waiting_routers()
-        taken = self._work.take(self._store.inventory, self._nb.index, is_urgent=self._is_urgent)
+        taken = self._work.take(self._store.inventory)
         batch = taken.without(later)
         changed = self._held_back | taken.changed
         self._held_back = changed & later
-        revision = None if self._held_back or self._work.backlog else self._store.revision
+        revision = None if self._held_back else self._store.revision
         self._work.again(later)
-        if self._work.backlog:
-            self._woken.set()
 
         is_due = batch.owners or scheduler.pending_edits() or missing_options(self._nb.replica, self._bfd())
         if not is_due and revision == self._leadership.committed_revision:
@@ -262,7 +257,7 @@ class Reconciler:
     async def _take_over(self) -> None:
         """Find the work that the previous leader left undone. Nothing is written to NB before that."""
         epoch = self._leadership.epoch
-        self._work = Worklist()
+        self._work.clear()
         self._epoch = epoch
         self._scheduler.take_over(self._nb.index)
         self._decide_placement()  # the audit below finds what this changes

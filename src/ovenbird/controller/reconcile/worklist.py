@@ -3,15 +3,11 @@
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from ovenbird.controller.reconcile.backlog import ORDER, PART, PLACED, Backlog, weight
-from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.model.objects.kinds import KINDS, Declared, Key
 from ovenbird.plan.northbound.dirty import dirty
-from ovenbird.plan.northbound.view import NbView
 from ovenbird.plan.objects.inventory import Draft, Inventory
 
-_ORDER = {kind: at for at, kind in enumerate(ORDER)}
-MAX_TRACED = 3000
-"""Finding the dependents of more changed objects would block the event loop for over 0.1 s."""
+_ORDER = {kind: at for at, kind in enumerate(KINDS)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,11 +36,19 @@ class Batch:
 class Worklist:
     """The previous values of changed objects, and the objects to reconcile for other reasons."""
 
-    def __init__(self, part: int = PART) -> None:
+    def __init__(self) -> None:
         self._before: dict[Key, Declared | None] = {}
         self._again: set[Key] = set()
         self._suspects: set[Key] = set()
-        self.backlog = Backlog(part)
+
+    def __bool__(self) -> bool:
+        return bool(self._before or self._again or self._suspects)
+
+    def clear(self) -> None:
+        """Discard everything, because a full comparison follows."""
+        self._before.clear()
+        self._again.clear()
+        self._suspects.clear()
 
     def change(self, objects: dict[Key, Declared | None]) -> None:
         """Record changed objects with their previous values. The oldest value is kept."""
@@ -59,27 +63,23 @@ class Worklist:
         """Queue objects because their NB rows may have drifted."""
         self._suspects.update(owners)
 
-    def take(self, inventory: Inventory, nb: NbView, *, is_urgent: bool = False) -> Batch:
-        """Remove and return the queued objects and their dependents, or the next part of a large change.
+    def take(self, inventory: Inventory) -> Batch:
+        """Return the queued objects and their dependents, and clear the worklist."""
+        changed = self._dirty(inventory)
+        declared = frozenset(self._again) | changed
+        batch = Batch(declared, frozenset(self._suspects) - declared, changed)
+        self.clear()
+        return batch
 
-        If the batch `is_urgent`, it has no such part.
-        """
-        changed, again, suspects, backlog = self._dirty(inventory), self._again, self._suspects, self.backlog
-        if backlog or weight(self._before) > 2 * backlog.part:
-            backlog.add(changed, inventory, nb)
-            # New priorities cannot wait, and the other changes of their router must not go ahead of the rest.
-            is_overtaken = any(key.kind in PLACED and key in backlog and not backlog.is_queued(key) for key in again)
-            again, suspects = ({key for key in keys if key not in backlog} for keys in (again, suspects))
-            changed = backlog.take_all() if is_overtaken else () if is_urgent else backlog.take()
-        self._before, self._again, self._suspects = {}, set(), set()
-        declared = frozenset((*again, *changed))
-        return Batch(declared, frozenset(suspects) - declared, frozenset(changed))
-
-    def _dirty(self, inventory: Inventory) -> Collection[Key]:
-        # If most objects have changed, finding their dependents costs more than comparing all.
-        if self._before and len(self._before) >= min(len(inventory) / 2, MAX_TRACED):
-            return dict.fromkeys((*self._before, *(declared.key for declared in inventory)))
+    def _dirty(self, inventory: Inventory) -> frozenset[Key]:
+        if _is_most(len(self._before), len(inventory)):
+            return frozenset(self._before) | frozenset(declared.key for declared in inventory)
         return dirty(self._before, Draft(inventory, self._before), inventory)
+
+
+def _is_most(changed: int, declared: int) -> bool:
+    """Whether computing the dependents of the changed objects would cost more than reconciling everything."""
+    return 2 * changed >= declared
 
 
 def halves(owners: Collection[Key]) -> tuple[list[Key], ...]:
