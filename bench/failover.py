@@ -125,7 +125,8 @@ def undrain(lab: Lab, gateway: str) -> None:
     Client(lab.central_sockets()).post("/v1/gateways/undrain", {"node": gateway})
 
 
-def _cut_uplink(lab: Lab, gateway: str) -> None:
+def cut_uplink(lab: Lab, gateway: str) -> None:
+    """Take the carrier from a gateway's uplink."""
     LinkDown(lab=lab, node=gateway, interface="eth1").inject()
 
 
@@ -138,7 +139,7 @@ def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
     busiest = max(_may_fail(layout), key=counts.__getitem__)
     if counts[busiest] < sum(counts.values()):
         for other in counts.keys() - {busiest}:  # drains would take minutes
-            _cut_uplink(lab, other)
+            cut_uplink(lab, other)
         eventually_sync(lambda: carried(lab)[busiest] == sum(counts.values()), within_s=READY_S, every_s=1)
         heal(lab)
         wait_ready(lab, timeout_s=READY_S, progress=lambda _: None)
@@ -239,7 +240,7 @@ _PAUSES = {"tunnel-pause": partial(_pause, underlay_pause), "external-pause": pa
 EVENTS = {
     "power": Event(),
     "stock-power": Event(before=_stop_agents),
-    "uplink": Event(happen=_cut_uplink),
+    "uplink": Event(happen=cut_uplink),
     "drain": Event(happen=drain, after=undrain),
     "stock-drain": Event(before=_stop_agents, happen=_lower_priorities),
     "stock-bystanders": Event(before=_stop_agents, happen=partial(_lower_priorities, only_unused=True)),

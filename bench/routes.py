@@ -28,7 +28,7 @@ from pathlib import Path
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.command_cases import COMMANDS, MANIFEST
-from bench.failover import DEDICATED, READY_S, await_rest, declare, gather_routers
+from bench.failover import DEDICATED, READY_S, await_rest, cut_uplink, declare, gather_routers
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.route_cases import Case, cases
@@ -39,7 +39,7 @@ from ovenbird.client.client import Client, connection_to
 from ovenbird.controller.events import GATEWAY_UNFIT, NB_COMMITTED
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.database import ovenbird_rows
-from ovenbird_lab.lab.faults import LinkDown, heal
+from ovenbird_lab.lab.faults import heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.spec import from_yaml
@@ -117,7 +117,7 @@ def _acted_ms(lab: Lab, load: Callable[[], object], after_s: float) -> int:
         sent = sender.submit(load)
         time.sleep(after_s)
         failed_s = time.time()
-        LinkDown(lab=lab, node=gateway, interface="eth1").inject()
+        cut_uplink(lab, gateway)
         acted_s = _logged_s(central, NB_COMMITTED, _logged_s(central, GATEWAY_UNFIT, failed_s))
         sent.result()
     heal(lab)

@@ -154,8 +154,9 @@ async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonRep
         return DaemonReport(pid=running.pid, alive=True), known[1]
     if (reply := await _ask(spec, "version")) is None:
         return DaemonReport(pid=running.pid), ""
-    _known_versions[spec.pidfile] = running, version_in(reply)
-    return DaemonReport(pid=running.pid, alive=True), version_in(reply)
+    version = version_in(reply)
+    _known_versions[spec.pidfile] = running, version
+    return DaemonReport(pid=running.pid, alive=True), version
 
 
 def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:

@@ -266,9 +266,9 @@ class Standby:
         if problem:
             self._refuse(port, problem)
         first = self._bundles.get(port.port)
-        # A gateway that is only busy gives the flows a moment later.
-        is_suspect = first and not first.is_confirmed and time.monotonic() > first.renew_s + SECOND_COPY_S
-        if first and is_suspect and first.due_s is None:
+        if first is None or first.is_confirmed or first.due_s is not None:
+            return
+        if time.monotonic() > first.renew_s + SECOND_COPY_S:  # a gateway that is only busy gives the flows sooner
             self._drop(bridge, [port.port])
 
     async def _load(
