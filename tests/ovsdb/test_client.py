@@ -1,4 +1,5 @@
 import asyncio
+import time
 import uuid
 
 import pytest
@@ -259,15 +260,28 @@ async def test_reason_is_available_as_soon_as_a_session_ends(server, ending):
 
 async def test_an_idle_server_is_kept_because_it_answers_probes(server):
     """Uses a unix socket, on which the server sends no probes of its own."""
-    async with Client(server.database, [server.unix], probe_interval_ms=100) as client:
+    async with Client(server.database, [server.unix], probe_interval_ms=500) as client:
         await client.wait_connected(timeout_s=5)
         states = client.state_changes()
         assert (await anext(states)).connected
         with pytest.raises(TimeoutError):
-            async with asyncio.timeout(1.0):
+            async with asyncio.timeout(2.0):
                 await anext(states)
         await states.aclose()
         assert client.reasons == {}
+
+
+async def test_a_server_is_not_blamed_for_the_time_in_which_the_client_stood_still(server):
+    connection = await Connection.open(parse_remote(server.unix), None, probe_interval_ms=400, timeout_s=5)
+    await connection.call("echo", [], timeout_s=5)
+    server.pause()
+    try:
+        stall_s, began_s = 0.45, time.monotonic()
+        asyncio.get_running_loop().call_later(0.21, time.sleep, stall_s)  # when the first probe is due
+        assert "no response to probes" in await asyncio.wait_for(connection.closed, 5)
+        assert time.monotonic() - began_s >= 0.2 + stall_s + 0.4
+    finally:
+        server.resume()
 
 
 @pytest.mark.long

@@ -313,15 +313,16 @@ class Connection:
 
         The echo also shows the server that this client is alive while it processes a long dump.
         """
-        half_s = self._probe_interval_s / 2
+        half_s, silent_checks = self._probe_interval_s / 2, 0
         while not self.closed.done():
-            asked_s = time.monotonic()
+            received_s = self._activity.received_s
             await asyncio.sleep(half_s)
+            # Checks are counted instead of seconds, because the server is not at fault while this process stands still.
+            is_silent = self._activity.reading and self._activity.received_s == received_s
+            silent_checks = silent_checks + 1 if is_silent else 0
             now_s = time.monotonic()
-            we_paused = now_s - asked_s > 2 * half_s + 0.1  # if this process was suspended, the server is not at fault
-            silent_s = now_s - self._activity.received_s
-            if self._activity.reading and silent_s > 2 * self._probe_interval_s and not we_paused:
-                self.abort(f"no response to probes for {silent_s:.1f} s")
+            if silent_checks == 4:
+                self.abort(f"no response to probes for {now_s - received_s:.1f} s")
                 return
             if now_s - self._activity.sent_s > 1.5 * half_s:  # two checks, whatever the timer's jitter
                 self._last_id += 1
