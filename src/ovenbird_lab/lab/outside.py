@@ -7,6 +7,7 @@ node that runs an agent.
 
 from collections.abc import Sequence
 
+from ovenbird.process.daemons import cpu_priority
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.topology import OutsideAddress
@@ -35,6 +36,10 @@ def configure(node: Node, addresses: Sequence[OutsideAddress]) -> None:
     if not tagged:
         return
     node.run(["sh", "-c", _START], timeout_s=30).checked(subject=node.name)
+    # It stands for hardware. If it waited for a CPU behind the hosts' daemons, it would delay and drop their traffic.
+    switch = node.daemon("vswitchd")
+    cpu_priority.set_session_niceness(switch.pid, cpu_priority.SWITCH)
+    cpu_priority.set_realtime(switch.pid, frozenset({"ovs-vswitchd"}))
     node.run(["ovs-vsctl", "--timeout=20", *_bridge(tagged, untagged)], timeout_s=30).checked(subject=node.name)
     # The kernel still receives the port's frames, and would answer ARP with a second MAC address.
     batch = [f"link set {INTERFACE} arp off"]

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from ovenbird.model.cluster import Bfd
 from ovenbird.model.errors import Unavailable
+from ovenbird.process.daemons import cpu_priority
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.topology import GATEWAY_ASN, OUTSIDE_ASN, RoutedLink
@@ -79,4 +80,7 @@ def start(node: Node) -> bool:
     """Start BIRD on the upstream host. Return False if it is already running or the host is off."""
     if not node.is_up:
         return False
-    return node.run(["sh", "-c", _START], timeout_s=30).checked(subject=node.name).stdout.strip() == "started"
+    said = node.run(["sh", "-c", _START], timeout_s=30).checked(subject=node.name).stdout
+    # It stands for hardware, whose BFD packets do not wait for a CPU behind the hosts' daemons.
+    cpu_priority.set_session_niceness(node.daemon("bird").pid, cpu_priority.SWITCH)
+    return said.strip() == "started"

@@ -1,5 +1,6 @@
 """The upstream host answers on untagged and tagged networks without the 8021q module."""
 
+import os
 import re
 from pathlib import Path
 
@@ -48,3 +49,5 @@ def test_tagged_and_untagged_networks(root: Path) -> None:
     assert not answers(node, "172.18.0.254"), "tag 200 must not reach tag 300"
     replies = node.run(["arping", "-b", "-c", "2", "-I", "br-ext", "172.16.0.254"], timeout_s=10).stdout
     assert len(set(re.findall(r"\[[0-9A-F:]{17}\]", replies))) == 1, replies
+    forwarder = lab.outside.daemon("vswitchd").pid
+    assert os.sched_getscheduler(forwarder) & ~os.SCHED_RESET_ON_FORK == os.SCHED_RR, "it would wait for the hosts"
