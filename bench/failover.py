@@ -29,6 +29,7 @@ from itertools import chain
 from bench.changes_go_on import exit_on_sigterm
 from bench.line import Goal, print_line
 from bench.sites import SITES, Site, port_name, upstream_of
+from bench.withheld import overlap_ns, withheld_periods
 from tests.lab.gateways.takeover_support import events
 from tests.waiting import eventually_sync
 
@@ -41,7 +42,7 @@ from ovenbird.process.system.keys import command_options
 from ovenbird_lab.drill.guarantees.ordinary.events import external_pause, underlay_pause
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, assigned, attach, wait_attached
-from ovenbird_lab.drill.record.outage import largest, loss
+from ovenbird_lab.drill.record.outage import NS_PER_MS, gaps, largest, loss
 from ovenbird_lab.drill.run.baseline import Baseline
 from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.faults import FlowsLost, LinkDown, NextHopCut, Partition, heal
@@ -51,6 +52,7 @@ from ovenbird_lab.lab.spec import from_yaml
 
 READY_S = 300.0
 PAUSE_S = 2.0
+INTERVAL_MS = 20
 AFTERMATH_S = 8
 """How long traffic is watched after it has resumed, because a later recompute may interrupt it again."""
 TIMERS = """
@@ -171,8 +173,11 @@ def await_prepared(lab: Lab, active: str) -> None:
 
 
 def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) -> int:
-    """Return the longest gap that an event causes in any stream."""
-    with Load(lab, streams, 0, interval_ms=20, responds=False) as load:
+    """Return the longest gap that an event causes in any stream.
+
+    Time in which the hypervisor withheld a CPU does not count if packets were only late. It never excuses a loss.
+    """
+    with Load(lab, streams, 0, interval_ms=INTERVAL_MS, responds=False) as load, withheld_periods() as withheld:
 
         def is_flowing_since(since_ns: int) -> bool:
             replies_ns = load.last_replies_ns()
@@ -188,11 +193,15 @@ def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) 
         watched_ns = time.time_ns() + AFTERMATH_S * 10**9
         eventually_sync(lambda: is_flowing_since(watched_ns), within_s=120)
         ended_ns, records = time.time_ns(), load.stop()[0]
+    lost_ms = max(loss(one, event_ns, ended_ns - 10**9).ms for one in records)
+    long = [gap for one in records for gap in gaps(one, event_ns, ended_ns) if gap.ms > 1.5 * INTERVAL_MS]
+    late_ms = max((gap.ms - overlap_ns(withheld, gap.start_ns, gap.end_ns) / NS_PER_MS for gap in long), default=0)
     print(
-        f"packets were lost for {max(loss(one, event_ns, ended_ns - 10**9).ms for one in records):.0f} ms",
+        f"packets were lost for {lost_ms:.0f} ms; a CPU was withheld {len(withheld)} times, "
+        f"and with that the longest gap was {max(largest(one, event_ns, ended_ns).ms for one in records):.0f} ms",
         file=sys.stderr,
     )
-    return round(max(largest(one, event_ns, ended_ns).ms for one in records))
+    return round(max(lost_ms + INTERVAL_MS, late_ms))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -284,7 +293,7 @@ def series(site: Site, layout: Layout, cases: Mapping[str, Event], runs: int, *,
 def print_series(name: str, outages: Outages, one_router_ms: float | None, *, is_large: bool) -> None:
     """Print the results of a series. `one_router_ms` is the outage of a power loss at the smallest site, if known."""
     for event, runs in outages.items():
-        if event.startswith("stock-"):
+        if event.startswith("stock-") and event.removeprefix("stock-") in outages:
             continue
         ours, goals = statistics.median(runs), []
         results: dict[str, object] = {"name": f"{event}, {name}", "unit": "ms", "ours": ours, "runs": runs}

@@ -1,0 +1,16 @@
+import pytest
+from bench.withheld import overlap_ns
+
+
+@pytest.mark.parametrize(
+    ("periods", "expected_ns"),
+    [
+        ([], 0),
+        ([(0, 5), (30, 40)], 0),
+        ([(0, 12), (18, 40)], 4),
+        ([(12, 16), (11, 14), (13, 15)], 5),
+        ([(0, 40), (12, 14)], 10),
+    ],
+)
+def test_time_counts_once_and_only_within_the_window(periods, expected_ns):
+    assert overlap_ns(periods, 10, 20) == expected_ns
