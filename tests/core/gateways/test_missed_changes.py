@@ -14,6 +14,7 @@ from ovenbird.model.lenient_json import to_json
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
 from ovenbird.plan.gateway_host.forwarding.returning import Heard, grants_of, ranks_of
 from ovenbird.plan.gateway_host.probes.messages import ROUND_S, Message
+from ovenbird.plan.gateways.health.readiness import busy_gateways
 from ovenbird.plan.gateways.order import priorities
 from ovenbird.plan.gateways.values import Gateways, RouterState
 
@@ -200,7 +201,9 @@ def test_router_stays_with_its_new_gateway_between_two_computations():
         name="r", order=("g2", "g1"), eligible=frozenset({"g1", "g2"}), preferred="g2", missed={"g2": ("g1", "g2")}
     )
     memory = priorities.FailbackState(changed_s=10, unclaimed_s=10)
-    for now_s, busy, first in ((11, {"g2"}, "g2"), (15, set(), "g2"), (16, {"g2"}, "g2"), (26, set(), "g1")):
+    busy = {}
+    for now_s, computing, first in ((11, {"g2"}, "g2"), (15, set(), "g2"), (16, {"g2"}, "g2"), (26, set(), "g1")):
+        busy = busy_gateways(busy, computing, now_s)
         gateways = Gateways(healthy_since_s={"g1": 0, "g2": 0}, busy=frozenset(busy))
         decision = priorities.decide(moved, memory, gateways, now_s)
         assert decision.order[0] == first, now_s

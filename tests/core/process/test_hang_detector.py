@@ -4,6 +4,7 @@ import subprocess
 from contextlib import contextmanager
 from dataclasses import replace
 
+import pytest
 from tests.waiting import eventually
 
 from ovenbird.model.reports.facts import State
@@ -11,7 +12,7 @@ from ovenbird.plan.repairs.activity import HUNG_S, LOOP_TEXT, Activity, Liveness
 from ovenbird.plan.repairs.policy import HUNG_AND_BLOCKING, Budget
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.daemon import DaemonSpec
-from ovenbird.process.daemons.hang_detector import HangDetector
+from ovenbird.process.daemons.hang_detector import HangDetector, detector_of, reply_of
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.waiting import async_attempts
 
@@ -72,3 +73,15 @@ def test_daemon_that_computes_for_over_a_minute_is_reported_as_such_until_it_res
         texts.append(liveness.text)
     busy = Activity.COMPUTES.value
     assert texts == [busy] * 61 + [LOOP_TEXT] * 4 + [Activity.RESPONDS.value] + [busy] * 4
+
+
+async def test_queries_do_not_pile_up_in_the_queue_of_a_silent_daemon(tmp_path):
+    with silent_daemon(tmp_path, "while :; do :; done") as (_, control, unshared):
+        detector = detector_of(unshared.spec)
+        await eventually(lambda: daemon.find(detector.spec), within_s=5)
+        await detector.check()
+        assert [await reply_of(detector.spec, "status", 0.05) for _ in range(3)] == [None] * 3
+        control.setblocking(False)
+        control.accept()[0].close()
+        with pytest.raises(BlockingIOError):
+            control.accept()

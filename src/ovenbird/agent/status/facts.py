@@ -30,7 +30,7 @@ from ovenbird.process.agent_state import withheld
 from ovenbird.process.daemons import daemon
 from ovenbird.process.daemons.cpu_slice import missing_priority
 from ovenbird.process.daemons.daemon import DaemonSpec, Running
-from ovenbird.process.daemons.hang_detector import is_silent, liveness_of
+from ovenbird.process.daemons.hang_detector import is_silent, liveness_of, reply_of
 from ovenbird.process.daemons.repairs import repairs
 from ovenbird.process.daemons.schemas import packaged_version
 from ovenbird.process.system.packages import are_half_upgraded
@@ -131,16 +131,6 @@ def _explained(spec: DaemonSpec, report: DaemonReport) -> DaemonReport:
     return replace(report, not_repaired=why) if report.pid and (why := repairs.withheld(spec)) else report
 
 
-async def _ask(spec: DaemonSpec, command: str) -> str | None:
-    """Return a daemon's reply, or None if there is none."""
-    if is_silent(spec):
-        return None
-    try:
-        return await daemon.appctl(spec, command, timeout_s=QUERY_S)
-    except OvsdbError, OSError:
-        return None
-
-
 async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
     """Return the daemon's state and version.
 
@@ -152,7 +142,7 @@ async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonRep
     known = _known_versions.get(spec.pidfile)
     if answered and known is not None and known[0] == running:
         return DaemonReport(pid=running.pid, alive=True), known[1]
-    if (reply := await _ask(spec, "version")) is None:
+    if (reply := await reply_of(spec, "version", QUERY_S)) is None:
         return DaemonReport(pid=running.pid), ""
     version = version_in(reply)
     _known_versions[spec.pidfile] = running, version
@@ -180,9 +170,10 @@ async def _member_report(member: DatabaseServer) -> MemberReport:
 
 
 async def _northd_state(spec: DaemonSpec) -> NorthdState:
-    return NorthdState.UNKNOWN if (reply := await _ask(spec, "status")) is None else parse_northd(reply)
+    reply = await reply_of(spec, "status", QUERY_S)
+    return NorthdState.UNKNOWN if reply is None else parse_northd(reply)
 
 
 async def _connection_status(spec: DaemonSpec) -> str:
     """Return connected, not connected or unknown (ovn-controller(8), `connection-status`)."""
-    return NOT_KNOWN if (reply := await _ask(spec, "connection-status")) is None else reply.strip()
+    return await reply_of(spec, "connection-status", QUERY_S) or NOT_KNOWN

@@ -88,7 +88,7 @@ class Gateways:
     without_sb: frozenset[str] = frozenset()
     """The hosts that forward, and cannot follow any move now."""
     busy: frozenset[str] = frozenset()
-    """Gateways that are not known to be healthy while their ovn-controller computes."""
+    """Gateways whose ovn-controller computes, or has done so in the last seconds. Their health may be unknown."""
     with_failed_checks: frozenset[str] = frozenset()
     """Gateways that fail a check of their forwarding. One that has only lost its ovn-controller still forwards."""
 

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.model.reports.facts import CheckResult, State
+from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.repairs.activity import Activity, Liveness, Sample, observe
 from ovenbird.plan.repairs.policy import HUNG_AND_BLOCKING
 from ovenbird.process import syscalls
@@ -51,6 +52,16 @@ def is_silent(spec: DaemonSpec) -> bool:
     """
     liveness = liveness_of(spec)
     return liveness.activity not in _NOT_SILENT and time.monotonic() - liveness.at_s < CURRENT_S
+
+
+async def reply_of(spec: DaemonSpec, command: str, timeout_s: float) -> str | None:
+    """Return a daemon's reply to a query, or None if there is none. A silent daemon is not asked."""
+    if is_silent(spec):
+        return None
+    try:
+        return (await daemon.appctl(spec, command, timeout_s=timeout_s)).strip()
+    except OvsdbError, OSError:
+        return None
 
 
 def detector_of(spec: DaemonSpec) -> HangDetector:

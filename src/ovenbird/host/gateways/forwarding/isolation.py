@@ -17,9 +17,9 @@ from ovenbird.host.wire.routed_beacon import ISOLATED, RoutedBeacons
 from ovenbird.host.wire.vlan_beacon import BeaconSocket
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Host
-from ovenbird.ovsdb import OvsdbError
+from ovenbird.model.reports.facts import CONNECTED
 from ovenbird.plan.gateway_host.announcing.schedule import lowest_vlans
-from ovenbird.process.daemons import daemon
+from ovenbird.process.daemons.hang_detector import reply_of
 
 POLL_S, ISOLATED_POLL_S = 0.5, 0.2
 QUERY_TIMEOUT_S = 0.5
@@ -114,8 +114,4 @@ async def _follows_sb(chassis: Chassis, southbound: Southbound) -> bool:
     """
     if not southbound.is_alive:
         return False
-    try:
-        status = await daemon.appctl(chassis.controller_spec, "connection-status", timeout_s=QUERY_TIMEOUT_S)
-    except OvsdbError, OSError:
-        return False
-    return status.strip() == "connected"
+    return await reply_of(chassis.controller_spec, "connection-status", QUERY_TIMEOUT_S) == CONNECTED

@@ -67,8 +67,6 @@ class Catalog:
         self._known: dict[str, _LogicalFlows] = {}
         """By redirect port, until they change."""
         self._since_s: dict[str, float] = {}
-        self._datapaths: dict[str, str] = {}
-        """Port -> the UUID of its router's datapath."""
         self._changed_s: dict[str, float] = {}
         """Datapath -> when any of its logical flows has last changed."""
         self._is_reading = True
@@ -83,7 +81,7 @@ class Catalog:
 
     def settled_s(self, port: str) -> float:
         """Return from when an idle ovn-controller has the port's digest, and its router's routes and policies."""
-        return max(self._since_s[port], self._changed_s.get(self._datapaths[port], -math.inf)) + SETTLE_S
+        return max(self._since_s[port], self._changed_s.get(self.ports[port].datapath, -math.inf)) + SETTLE_S
 
     async def run(self) -> None:
         """Follow SB until cancelled."""
@@ -156,13 +154,14 @@ class Catalog:
             port: self._since_s[port] if port in before and before[port].digest == each.digest else now_s
             for port, each in self.ports.items()
         }
+        if self._bindings:
+            datapaths = self._bindings.table("Datapath_Binding")
+            self._changed_s = {uuid: at_s for uuid, at_s in self._changed_s.items() if uuid in datapaths}
         self.changed.set()
 
     def _read(self, replica: Replica) -> Iterator[Takeover]:
         bindings = {row["logical_port"]: row for row in replica.table("Port_Binding").values()}
         keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
-        self._changed_s = {uuid: at_s for uuid, at_s in self._changed_s.items() if uuid in keys}
-        self._datapaths = {name: row["datapath"] for name, row in bindings.items()}
         hosts = {uuid: self._chassis.host_of(row["name"]) for uuid, row in replica.table("Chassis").items()}
         groups, templates = (
             self._logical.table(table) if self._logical is not None else {}
@@ -183,6 +182,7 @@ class Catalog:
             group = groups.get(redirect["ha_chassis_group"])
             yield Takeover(
                 port=name,
+                datapath=port["datapath"],
                 ingress=ingress,
                 gateways=tuple(map(self._chassis.host_of, order)),
                 senders=senders(group["ref_chassis"]) if group else frozenset(),

@@ -30,6 +30,8 @@ class Takeover:
     """A distributed gateway port, and the flows that only its active gateway has."""
 
     port: str
+    datapath: str
+    """The UUID of its router's datapath."""
     ingress: Ingress
     gateways: tuple[str, ...]
     """By descending priority."""

@@ -8,7 +8,7 @@ evidence makes it unknown, which is reported separately and does not count as he
 
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.reports.facts import NO_FACTS, DaemonReport
@@ -29,6 +29,8 @@ from ovenbird.plan.gateways.values import Gateways
 
 BEHIND_S = 5.0
 """How long a chassis may take to confirm nb_cfg. Every change is briefly unconfirmed."""
+BUSY_S = 10.0
+"""How long a gateway stays busy. At a large site, ovn-controller responds briefly between several computations."""
 REQUIRED_DAEMONS = (OVS_VSWITCHD, OVN_CONTROLLER)
 NO_HEARTBEAT = "no heartbeat from its agent"
 
@@ -127,6 +129,8 @@ class ReadinessState:
     behind_since_s: Mapping[str, float] = field(default_factory=dict)
     incarnations: Mapping[str, str] = field(default_factory=dict)
     long_missed: frozenset[str] = frozenset()
+    computed_s: Mapping[str, float] = field(default_factory=dict)
+    """The busy gateways, and when their ovn-controller was last computing."""
 
     @property
     def lost(self) -> frozenset[str]:
@@ -173,6 +177,11 @@ def advance(
     )
 
 
+def busy_gateways(before: Mapping[str, float], computing: Iterable[str], now_s: float) -> dict[str, float]:
+    """Return the new value of `ReadinessState.computed_s`."""
+    return {name: at_s for name, at_s in before.items() if now_s - at_s < BUSY_S} | dict.fromkeys(computing, now_s)
+
+
 def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[ReadinessState, Gateways]:
     """Return the next state, and what is known about the gateways apart from the needs of any one router."""
     hosts = [host for host in snapshot.cluster.hosts if Role.GATEWAY in host.roles]
@@ -181,6 +190,8 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
     state = advance(before, evidence, now_s, snapshot.cluster.gateways.lost_after_s)
 
     reported = {host.name: snapshot.reports[host.name].facts for host in hosts if host.name in snapshot.reports}
+    computing = (name for name in reported if has_busy_controller(snapshot.reports[name]))
+    state = replace(state, computed_s=busy_gateways(before.computed_s, computing, now_s))
     shutting_down = {name for name, facts in reported.items() if facts.leaving}
     chassis = chassis_states(snapshot)
     return state, Gateways(
@@ -195,7 +206,7 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
         not_rejoined=snapshot.not_rejoined,
         stalled=stalled_senders(snapshot),
         without_sb=stalled_hosts(snapshot),
-        busy=frozenset(name for name in reported if has_busy_controller(snapshot.reports[name])),
+        busy=frozenset(state.computed_s),
         with_failed_checks=frozenset(name for name, facts in reported.items() if has_failed_check(facts.fitness)),
     )
 

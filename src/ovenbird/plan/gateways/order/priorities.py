@@ -58,8 +58,6 @@ class FailbackState:
     """Since when a change of the first gateway has been waiting for the hosts that use the router."""
     unclaimed_s: float | None = None
     """Since when no gateway of the group claims it. At a large site, the old one needs seconds to release it too."""
-    busy_s: float = -math.inf
-    """When the gateway that should claim it was last computing."""
     unaware: str = ""
     """A gateway whose move was undone, until it has confirmed that. It counts as healthy for a few more seconds."""
 
@@ -122,7 +120,7 @@ def decide(
     # An operator's request restarts the wait, even if the requested gateway is already first.
     if first != leader or first == router.requested:
         adopted_s = now_s if cause is Cause.FAILOVER else memory.adopted_s
-        memory = replace(memory, changed_s=now_s, settled=router.active == first, adopted_s=adopted_s, busy_s=-math.inf)
+        memory = replace(memory, changed_s=now_s, settled=router.active == first, adopted_s=adopted_s)
     memory = replace(memory, asked_s=asked_s if first == leader else None)
     if first == leader:
         cause = None
@@ -187,8 +185,6 @@ def _observe(router: RouterState, memory: FailbackState, gateways: Gateways, now
     leader = router.order[0]
     if router.active == leader and not memory.settled:
         memory = replace(memory, settled=True)
-    if first_alive(router.order, gateways) in gateways.busy:
-        memory = replace(memory, busy_s=now_s)
     if memory.unaware and memory.unaware not in router.missed:
         memory = replace(memory, unaware="")
     if router.faults.get(router.preferred, Fault.NONE) > router.faults.get(leader, Fault.NONE):
@@ -234,9 +230,8 @@ def _undone(router: RouterState, memory: FailbackState, gateways: Gateways, now_
         return None
     due_s = memory.changed_s + UNCLAIMED_S
     if unaware not in gateways.without_sb:
-        # At a large site, it responds briefly between several computations, and claims the router only after the last.
-        busy_until_s = min(memory.busy_s + PENDING_S, memory.changed_s + MAX_BUSY_S)
-        due_s = max(due_s, memory.unclaimed_s + UNCLAIMED_S, busy_until_s)
+        busy_s = MAX_BUSY_S if unaware in gateways.busy else 0  # it claims the router only after its last computation
+        due_s = max(due_s, memory.unclaimed_s + UNCLAIMED_S, memory.changed_s + busy_s)
     if now_s < due_s:
         return None
     # A healthy or busy gateway may only be slow, and any other that has to take the router over would be as slow.
