@@ -271,7 +271,7 @@ async def test_an_idle_server_is_kept_because_it_answers_probes(server):
         assert client.reasons == {}
 
 
-async def test_a_server_is_not_blamed_for_the_time_in_which_the_client_stood_still(server):
+async def test_a_server_is_not_blamed_for_the_time_in_which_the_client_was_frozen(server):
     connection = await Connection.open(parse_remote(server.unix), None, probe_interval_ms=400, timeout_s=5)
     await connection.call("echo", [], timeout_s=5)
     server.pause()

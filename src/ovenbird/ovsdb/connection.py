@@ -8,10 +8,14 @@ sent, so neither side considers the other dead. A failed connection is closed, a
 import asyncio
 import contextlib
 import json
+import math
+import socket
+import struct
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
+from weakref import WeakSet
 
 from ovenbird.ovsdb.errors import (
     MALFORMED,
@@ -29,6 +33,17 @@ OnReply = Callable[[Any], Awaitable[None]]
 ConverterForTable = Callable[[str], Converter | None]
 PATIENT_S = 30.0
 """A client that waits this long for a connection does not hurry its first attempts, which a full queue would drop."""
+_LAST_ACK_RECV = struct.Struct("56xI")
+"""`tcpi_last_ack_recv` of `struct tcp_info` (linux/tcp.h), in milliseconds."""
+
+_connections: WeakSet[Connection] = WeakSet()
+
+
+def connections_to(address: str) -> list[Connection]:
+    """Return the running event loop's open connections to the servers of a host."""
+    loop = asyncio.get_running_loop()
+    own = (each for each in _connections if each.closed.get_loop() is loop and not each.closed.done())
+    return [each for each in own if each.remote.kind != "unix" and each.remote.host == address]
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +112,7 @@ class Connection:
         self._tasks = [loop.create_task(self._read_all(), name=f"ovsdb read {remote.text}")]
         if probe_interval_ms > 0:
             self._tasks.append(loop.create_task(self._probe(), name=f"ovsdb probe {remote.text}"))
+        _connections.add(self)
 
     @classmethod
     async def open(cls, remote: Remote, tls: Tls | None, *, probe_interval_ms: int, timeout_s: float) -> Connection:
@@ -155,6 +171,19 @@ class Connection:
     def silent_s(self) -> float:
         """Seconds since data was last read from the peer."""
         return time.monotonic() - self._activity.received_s
+
+    @property
+    def unacknowledged_s(self) -> float:
+        """Seconds since the last TCP acknowledgment, which a busy server's kernel sends too."""
+        if self._writer.is_closing() or (stream := self._writer.get_extra_info("socket")) is None:
+            return math.inf
+        info = stream.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAST_ACK_RECV.size)
+        return float(_LAST_ACK_RECV.unpack(info)[0] / 1000)
+
+    def send_echo(self) -> None:
+        """Send an echo request whose reply nobody waits for."""
+        self._last_id += 1
+        self._send({"id": self._last_id, "method": "echo", "params": []})
 
     @property
     def awaits_reply(self) -> bool:
@@ -317,7 +346,7 @@ class Connection:
         while not self.closed.done():
             received_s = self._activity.received_s
             await asyncio.sleep(half_s)
-            # Checks are counted instead of seconds, because the server is not at fault while this process stands still.
+            # Checks are counted instead of seconds, because the server is not at fault while this process is frozen.
             is_silent = self._activity.reading and self._activity.received_s == received_s
             silent_checks = silent_checks + 1 if is_silent else 0
             now_s = time.monotonic()
@@ -325,5 +354,4 @@ class Connection:
                 self.abort(f"no response to probes for {now_s - received_s:.1f} s")
                 return
             if now_s - self._activity.sent_s > 1.5 * half_s:  # two checks, whatever the timer's jitter
-                self._last_id += 1
-                self._send({"id": self._last_id, "method": "echo", "params": []})
+                self.send_echo()

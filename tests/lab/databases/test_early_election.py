@@ -43,19 +43,18 @@ def test_changes_go_on_without_waiting_for_the_timer(lab: Lab, event) -> None:
         assert [node.run(to_server).stdout for node in lab.running_centrals()] == ["", ""]
 
 
-def test_leader_that_only_drops_new_connections_is_not_deposed(lab: Lab) -> None:
+@pytest.mark.parametrize("verdict", ["drop", "reject with tcp reset"])
+@pytest.mark.parametrize("database", [Database.OVENBIRD, Database.SB], ids=["written", "idle"])
+def test_leader_that_only_refuses_new_connections_is_not_deposed(lab: Lab, database: Database, verdict: str) -> None:
     await_healthy(lab)
-    leader = lab.node(leader_of(lab))
-    term, until_s = raft_status(leader).term, time.monotonic() + 4
-    rule = "type filter hook input priority -5; tcp dport { 6643, 6644, 6663 } tcp flags syn drop;"
+    leader = next(node for node in lab.running_centrals() if raft_status(node, database).is_leader)
+    terms, until_s = [raft_status(leader, each).term for each in Database], time.monotonic() + 4
+    rule = f"type filter hook input priority -5; tcp dport {{ 6643, 6644, 6663 }} tcp flags == syn {verdict};"
 
-    def block() -> None:
-        assert leader.run(["nft", f"table inet reload {{ chain input {{ {rule} }}; }}"]).ok
-        eventually_sync(lambda: time.monotonic() > until_s, within_s=10)
-        assert leader.run(["nft", "delete table inet reload"]).ok
-
-    write_gaps_s(lab, leader.name, block)
-    assert raft_status(leader).term == term
+    assert leader.run(["nft", f"table inet reload {{ chain input {{ {rule} }}; }}"]).ok
+    eventually_sync(lambda: time.monotonic() > until_s, within_s=10)
+    assert leader.run(["nft", "delete table inet reload"]).ok
+    assert [raft_status(leader, each).term for each in Database] == terms
 
 
 def test_restarted_leader_stands_although_no_follower_has_seen_its_port_closed(lab: Lab) -> None:

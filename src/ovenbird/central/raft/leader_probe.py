@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.reports.raft_status import LeaderOpinion, RaftStatus
+from ovenbird.ovsdb.connection import connections_to
 from ovenbird.ovsdb.remotes import parse_remote
 from ovenbird.process.system.tcp import is_listening
 from ovenbird.process.waiting import wait_event
@@ -23,11 +24,15 @@ async def examine_leader(
     before = after = await status()
     is_open: bool | None = True
     if before.is_serving and not before.is_leader:  # one that is still joining must neither stand nor be waited for
-        began_s = time.monotonic()
+        # A firewall that is being reloaded, or a full conntrack table, drops or rejects only new connections.
+        began_s, established = time.monotonic(), connections_to(parse_remote(before.leader_address).host)
+        for connection in established:
+            connection.send_echo()
         is_open = await _probe_repeatedly(before.leader_address)
         after = await status()  # the log may have grown meanwhile
-        # A firewall that is being reloaded, or a full conntrack table, drops only new connections.
-        if is_open is None and _was_heard(after, before.leader_address, within_s=time.monotonic() - began_s):
+        if is_open is None and any(each.unacknowledged_s < time.monotonic() - began_s for each in established):
+            is_open = True
+        if is_open is False and any(one.is_connected for one in after.members if one.address == before.leader_address):
             is_open = True
     return LeaderOpinion(
         cid=before.cid,
@@ -40,11 +45,6 @@ async def examine_leader(
         is_inconsistent=is_inconsistent(after),
         is_outdated=after.term != before.term,
     )
-
-
-def _was_heard(status: RaftStatus, member: str, *, within_s: float) -> bool:
-    ages_ms = (one.last_message_ms for one in status.members if one.address == member)
-    return any(age_ms is not None and age_ms < 1000 * within_s for age_ms in ages_ms)
 
 
 async def accepts_connections(raft_address: str) -> bool:

@@ -27,7 +27,7 @@ MAX_TRANSFERS = 2
 OVS 3.1.0 transfers leadership to the first other member in its table, also on a clean shutdown. Two leaving members can
 therefore pass it back and forth forever, and only an election gives it to a third member.
 """
-EARLY_ELECTION_RELEASES = ("3.1", "3.5")
+EARLY_ELECTION_RELEASES = ("3.1", "3.5", "4.0")
 """The releases of Open vSwitch on which the message `become_leader` has been tried. It is internal to OVSDB."""
 
 
