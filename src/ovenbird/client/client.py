@@ -17,7 +17,7 @@ from urllib.parse import quote, urlencode
 
 from ovenbird.client.remote import RemoteServer
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable, UserError, from_json
-from ovenbird.model.limits import MAX_REQUEST_BYTES, MIB
+from ovenbird.model.limits import MAX_REQUEST_BYTES, MAX_RESTORE_BYTES, MIB
 
 CONNECT_TIMEOUT_S = 2.0
 _REMOTE_UNREACHABLE_HINT = (
@@ -170,8 +170,9 @@ class Client:
     def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
         """Send a request to one server. A plain-text response is returned as `{"text": ...}`."""
         text = None if body is None else json.dumps(body, ensure_ascii=False).encode(errors="backslashreplace")
-        if text is not None and len(text) > MAX_REQUEST_BYTES:
-            limit = f"{MAX_REQUEST_BYTES // MIB} MiB"
+        max_bytes = MAX_RESTORE_BYTES if path.startswith("/v1/restore") else MAX_REQUEST_BYTES
+        if text is not None and len(text) > max_bytes:
+            limit = f"{max_bytes // MIB} MiB"
             raise UserError(f"the request is larger than {limit}", hint="nothing was sent; apply it in smaller parts")
         headers = {"Content-Type": "application/json"} if text is not None else {}
         connection, own = connection_to(server, timeout_s)

@@ -11,6 +11,8 @@ MAX_BODY_BYTES = 32 * MIB
 """A request without manifests."""
 MAX_REQUEST_BYTES = 2 * MAX_MANIFEST_BYTES + MIB
 """A request with manifests. JSON needs two bytes for each of their line breaks and quotation marks."""
+MAX_RESTORE_BYTES = 512 * MIB
+"""A request with the rows of a backup. It cannot be split, and a site can be the result of many changes."""
 
 
 def too_large_manifests() -> UserError:

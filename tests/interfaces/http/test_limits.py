@@ -10,7 +10,7 @@ from tests.waiting import eventually_sync
 from ovenbird.api.http import boundary, connections
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable, UserError
-from ovenbird.model.limits import MAX_MANIFEST_BYTES, MAX_REQUEST_BYTES
+from ovenbird.model.limits import MAX_MANIFEST_BYTES, MAX_OBJECTS, MAX_REQUEST_BYTES
 
 
 def connect(tier) -> socket.socket:
@@ -96,3 +96,16 @@ def test_malformed_json_is_a_client_error(tier, body, status, code):
     path = "/v1/delete" if b"objects" in body else "/v1/apply"
     got, answer = ask(tier.socket(), "POST", path, body)
     assert (got, answer["error"]["code"]) == (status, code)
+
+
+@pytest.mark.parametrize("item", ["name", {"kind": "Port", "name": "p"}], ids=["invalid", "too many"])
+def test_long_list_is_refused_with_one_problem(api, item):
+    with pytest.raises(UserError) as refused:
+        api.post("/v1/delete", {"objects": [item] * (MAX_OBJECTS + 1 if isinstance(item, dict) else 100_000)})
+    (problem,) = refused.value.problems
+    assert "objects" in problem.message
+
+
+def test_backup_is_restored_although_it_is_larger_than_any_change(api):
+    rows = {"Port_Binding": [{"logical_port": "p" * MAX_REQUEST_BYTES}]}
+    assert api.post("/v1/restore", {"rows": {}, "southbound": rows, "dry_run": True})["changes"] == []

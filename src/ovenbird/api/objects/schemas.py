@@ -8,7 +8,7 @@ from ovenbird.api.gateways.schemas import GatewayPort
 from ovenbird.api.http.replies import Body, DryRun, Force, Query
 from ovenbird.controller.store.problems import ObjectProblem
 from ovenbird.model.errors import Problem
-from ovenbird.model.limits import MAX_REQUEST_BYTES
+from ovenbird.model.limits import MAX_OBJECTS, MAX_REQUEST_BYTES, MAX_RESTORE_BYTES
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.model.replies import Reply, one_of
 from ovenbird.plan.objects.change import Action
@@ -96,6 +96,8 @@ class Guests(Reply):
 _EXAMPLE = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 Kind = Annotated[str, one_of(KINDS)]
 Rows = SkipValidation[list[dict[str, Any]]]
+_BOUNDED = Field(max_length=MAX_OBJECTS, fail_fast=True)
+"""Collecting an error for each item of a long list would stop the event loop."""
 """Rows are checked as they are read."""
 
 
@@ -110,7 +112,7 @@ class Apply(Body):
     """Manifests to apply in one transaction."""
 
     max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
-    documents: list[File]
+    documents: Annotated[list[File], _BOUNDED]
     dry_run: DryRun = False
     force: Force = False
 
@@ -133,8 +135,8 @@ class Delete(Body):
     """The objects to delete: either by name, or those in manifests."""
 
     max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
-    objects: list[Named] = Field(default_factory=list)
-    documents: list[File] = Field(default_factory=list)
+    objects: Annotated[list[Named], _BOUNDED] = Field(default_factory=list)
+    documents: Annotated[list[File], _BOUNDED] = Field(default_factory=list)
     detach: bool = False
     """Detach the deleted ports in the same transaction. Otherwise, an attached port is refused with `attached`."""
     dry_run: DryRun = False
@@ -168,6 +170,7 @@ class SouthboundRows(Body):
 class RestoreHosts(Body):
     """The rows of a backup whose gateway and compute hosts are to be declared."""
 
+    max_bytes: ClassVar[int] = MAX_RESTORE_BYTES
     rows: BackupRows
     dry_run: DryRun = False
 
@@ -175,6 +178,7 @@ class RestoreHosts(Body):
 class Restore(Body):
     """The rows of a backup to restore."""
 
+    max_bytes: ClassVar[int] = MAX_RESTORE_BYTES
     rows: BackupRows
     southbound: SouthboundRows = Field(default_factory=SouthboundRows)
     """Tunnel keys and bindings, which are restored only if the cluster has no networks."""
