@@ -25,6 +25,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
+from typing import NamedTuple
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.line import Goal, print_line
@@ -60,8 +61,18 @@ bfd: {min_rx_ms: 200, min_tx_ms: 200, mult: 3}
 gateways: {hold_down_s: 1, longest_hold_down_s: 1}
 """
 
-type Outages = dict[str, list[int]]
-"""Case -> the result of each run, in milliseconds."""
+
+class Outage(NamedTuple):
+    """The longest gap that an event causes in any stream."""
+
+    ms: int
+    """Without the time in which the hypervisor withheld a CPU, if packets were only late. That never excuses a loss."""
+    seen_ms: int
+    """With that time."""
+
+
+type Outages = dict[str, list[Outage]]
+"""Case -> the result of each run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,11 +183,8 @@ def await_prepared(lab: Lab, active: str) -> None:
     eventually_sync(is_prepared, within_s=READY_S / 5, every_s=1)
 
 
-def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) -> int:
-    """Return the longest gap that an event causes in any stream.
-
-    Time in which the hypervisor withheld a CPU does not count if packets were only late. It never excuses a loss.
-    """
+def outage(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) -> Outage:
+    """Return the outage that an event causes."""
     with Load(lab, streams, 0, interval_ms=INTERVAL_MS, responds=False) as load, withheld_periods() as withheld:
 
         def is_flowing_since(since_ns: int) -> bool:
@@ -196,12 +204,8 @@ def outage_ms(lab: Lab, streams: Sequence[Stream], event: Callable[[], object]) 
     lost_ms = max(loss(one, event_ns, ended_ns - 10**9).ms for one in records)
     long = [gap for one in records for gap in gaps(one, event_ns, ended_ns) if gap.ms > 1.5 * INTERVAL_MS]
     late_ms = max((gap.ms - overlap_ns(withheld, gap.start_ns, gap.end_ns) / NS_PER_MS for gap in long), default=0)
-    print(
-        f"packets were lost for {lost_ms:.0f} ms; a CPU was withheld {len(withheld)} times, "
-        f"and with that the longest gap was {max(largest(one, event_ns, ended_ns).ms for one in records):.0f} ms",
-        file=sys.stderr,
-    )
-    return round(max(lost_ms + INTERVAL_MS, late_ms))
+    seen_ms = max(largest(one, event_ns, ended_ns).ms for one in records)
+    return Outage(round(max(lost_ms + INTERVAL_MS, late_ms)), round(seen_ms))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -263,7 +267,7 @@ EVENTS = {
 USUAL_EVENTS = ("power", "stock-power", "uplink", "drain")
 
 
-def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -> int:
+def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -> Outage:
     """Return the outage of one event."""
     gateway = gather_routers(lab, layout)
     await_rest(lab)
@@ -271,20 +275,20 @@ def measure(lab: Lab, layout: Layout, streams: Sequence[Stream], event: Event) -
         await_prepared(lab, gateway)
     _require_all_routers(lab, gateway)
     event.before(lab, gateway)
-    found_ms = outage_ms(lab, streams, lambda: event.happen(lab, gateway))
+    found = outage(lab, streams, lambda: event.happen(lab, gateway))
     event.after(lab, gateway)
-    return found_ms
+    return found
 
 
 def series(site: Site, layout: Layout, cases: Mapping[str, Event], runs: int, *, prepares: bool) -> Outages:
     """Return the outages of each event in a new lab."""
-    name, outages = f"failover{os.getpid()}", {case: list[int]() for case in cases}
+    name, outages = f"failover{os.getpid()}", {case: list[Outage]() for case in cases}
     try:
         lab = Lab.create(from_yaml(layout.lab_file(site, prepares=prepares), name=name))
         streams = declare(lab, site, layout)
         for case in list(cases) * runs:
             outages[case].append(measure(lab, layout, streams, cases[case]))
-            print(f"{case}: {outages[case][-1]} ms", file=sys.stderr)
+            print(f"{case}: {outages[case][-1]}", file=sys.stderr)
     finally:
         remove(name)
     return outages
@@ -292,12 +296,14 @@ def series(site: Site, layout: Layout, cases: Mapping[str, Event], runs: int, *,
 
 def print_series(name: str, outages: Outages, one_router_ms: float | None, *, is_large: bool) -> None:
     """Print the results of a series. `one_router_ms` is the outage of a power loss at the smallest site, if known."""
-    for event, runs in outages.items():
+    for event, found in outages.items():
         if event.startswith("stock-") and event.removeprefix("stock-") in outages:
             continue
+        runs = [each.ms for each in found]
         ours, goals = statistics.median(runs), []
         results: dict[str, object] = {"name": f"{event}, {name}", "unit": "ms", "ours": ours, "runs": runs}
-        if peer_runs := outages.get(f"stock-{event}"):
+        results["runs_with_steal_time"] = [each.seen_ms for each in found]
+        if peer_runs := [each.ms for each in outages.get(f"stock-{event}", ())]:
             peer = statistics.median(peer_runs)
             results |= {"peer": peer, "peer_runs": peer_runs, "ours_to_peer": round(ours / peer, 2)}
             # With one router, the outage is BFD's detection time, which both have in common.
@@ -327,7 +333,7 @@ def main() -> None:
         for site in options.sites:
             found = series(SITES[site], LAYOUTS[hosts], cases, options.runs, prepares=not options.unprepared)
             if site == "one" and "power" in found:
-                one_router_ms = statistics.median(found["power"])
+                one_router_ms = statistics.median(each.ms for each in found["power"])
             print_series(f"site {site}, {hosts} hosts", found, one_router_ms, is_large=site != "one")
 
 

@@ -55,7 +55,8 @@ def main() -> None:
         "empty": Event(),
         "peer": EVENTS["stock-power"],
     }
-    outages = series(SITES[options.site], DEDICATED, cases, options.runs, prepares=not options.unprepared)
+    found = series(SITES[options.site], DEDICATED, cases, options.runs, prepares=not options.unprepared)
+    outages = {case: [each.ms for each in runs] for case, runs in found.items()}
     full, empty, peer = map(statistics.median, outages.values())
     results = {"name": f"power, site {options.site}, {options.entries} connections", "unit": "ms", "runs": outages}
     results |= {"ours": full, "peer": peer, "to_empty": round(full / empty, 2), "ours_to_peer": round(full / peer, 2)}

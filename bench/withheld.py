@@ -1,7 +1,7 @@
 """Finds the periods in which the machine runs nothing on one of its CPUs, not even the highest real-time priority.
 
 A hypervisor can withhold a CPU for 100 ms at a time. Every packet that waits for a process on that CPU is then late,
-whatever the lab does. Steal time shows the same, but not when it began and ended.
+whatever the lab does. Steal time shows how long that was in total, but not when.
 
     python -I withheld.py CPU      prints "START_NS END_NS" for each period, until its input is closed
 """
@@ -11,8 +11,11 @@ import select
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from itertools import batched
+
+from ovenbird.process.system.cpu_time import stolen_ms
 
 TICK_S = 0.005
 SHORTEST_NS = 20_000_000
@@ -26,20 +29,25 @@ type Period = tuple[int, int]
 def withheld_periods() -> Iterator[list[Period]]:
     """Watch all CPUs. The list is filled when the block ends. It needs root."""
     periods: list[Period] = []
+    before_ms, watchers = stolen_ms(), {}
     with ExitStack() as stack:
-        watchers = [
-            stack.enter_context(
-                subprocess.Popen(
-                    [sys.executable, "-I", __file__, str(cpu)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-                )
-            )
-            for cpu in os.sched_getaffinity(0)
-        ]
+        for cpu in os.sched_getaffinity(0):
+            argv = [sys.executable, "-I", __file__, str(cpu)]
+            process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            watchers[f"cpu{cpu}"] = stack.enter_context(process)
         yield periods
-        for watcher in watchers:
-            times_ns = map(int, watcher.communicate()[0].split())
-            periods += zip(times_ns, times_ns, strict=True)
-            assert watcher.returncode == 0, "a CPU was not watched"
+        for name, watcher in watchers.items():
+            found = batched(map(int, watcher.communicate()[0].split()), 2, strict=True)
+            assert watcher.returncode == 0, f"{name} was not watched"
+            periods += within_steal_time(found, round((stolen_ms()[name] - before_ms[name]) * 1e6))
+
+
+def within_steal_time(periods: Iterable[Sequence[int]], stolen_ns: int) -> Iterator[Period]:
+    """Yield the periods, longest first, as far as a CPU's steal time explains them. The kernel has caused the rest."""
+    for first_ns, last_ns in sorted(periods, key=lambda period: period[0] - period[1]):
+        if stolen_ns > 0:
+            yield first_ns, min(last_ns, first_ns + stolen_ns)
+        stolen_ns -= last_ns - first_ns
 
 
 def overlap_ns(periods: Iterable[Period], start_ns: int, end_ns: int) -> int:

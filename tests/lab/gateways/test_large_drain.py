@@ -1,7 +1,7 @@
 """Drains a gateway with 500 routers. They move in groups, and each group costs the hosts a long recompute."""
 
 import pytest
-from bench.failover import DEDICATED, declare, drain, gather_routers, outage_ms
+from bench.failover import DEDICATED, declare, drain, gather_routers, outage
 from bench.sites import Site
 from tests.lab.labs import Topology
 
@@ -29,7 +29,7 @@ def test_old_gateway_lets_go_of_each_group_before_the_next_one_moves(lab):
         logged.append(len(log.read_text()))
         drain(lab, old)
 
-    gap_ms = outage_ms(lab, streams, begin)
+    gap = outage(lab, streams, begin)
     mishaps = [line for line in log.read_text()[logged[0] :].splitlines() if ANNOUNCED in line or NOT_PAUSED in line]
     assert mishaps == []
-    assert gap_ms < PLANNED_MS
+    assert gap.ms < PLANNED_MS, gap
