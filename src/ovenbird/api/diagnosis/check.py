@@ -51,6 +51,7 @@ from ovenbird.plan.northbound.foreign_addresses import foreign_addresses
 from ovenbird.plan.operations.upgrade import OVN, OVS, next_lts
 from ovenbird.plan.operations.vlan_tags import endangered_tags
 from ovenbird.plan.status.impact.autonomy import central_dependencies
+from ovenbird.process.background import READING
 
 READ_TIMEOUT_S = 3.0
 
@@ -73,10 +74,11 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
     chassis = chassis and {names.host(name): replace(one, name=names.host(name)) for name, one in chassis.items()}
     ports = ports and tuple(replace(one, listed=tuple(map(names.host, one.listed))) for one in ports)
     own = await local_raft_statuses(layout or Layout())
+    databases = await with_raft_membership(await probe_members(service.cluster), service.cluster, own)
     running = service.running.now()
     topology = Topology(
         cluster=service.cluster,
-        databases=await with_raft_membership(await probe_members(service.cluster), service.cluster, own),
+        databases=databases,
         drained=frozenset(service.store.state.drained),
         inventory=service.store.inventory,
         chassis=chassis,
@@ -105,12 +107,26 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
         *_release_findings(service),
         *ovn_setting_findings({node.name: node.facts for node in service.store.nodes()}, _nb_options(service)),
         *yield_findings(central_dependencies(service.cluster, service.gateways.ports, running)),
-        *zone_findings(topology),
-        *fragment_findings(site.view, userspace),
-        *path_mtu_findings(site.view, userspace),
-        *flood_findings(site.view, topology.places or {}),
-        *recirculation_findings(site.view, site.capabilities, gateways, set((topology.places or {}).values())),
     )
+    foreign = tuple(_foreign_findings(service))
+
+    def compute(_snapshot: object) -> tuple[Weakness, ...]:
+        """Return the findings. The inventory stays unchanged for as long as this thread holds the snapshot."""
+        places = topology.places or {}
+        return (
+            *findings(topology),
+            *limits,
+            *zone_findings(topology),
+            *fragment_findings(site.view, userspace),
+            *path_mtu_findings(site.view, userspace),
+            *flood_findings(site.view, places),
+            *recirculation_findings(site.view, site.capabilities, gateways, set(places.values())),
+            *object_findings(site),
+            *foreign,
+        )
+
+    with service.store.state.snapshot() as snapshot:
+        found = await READING.run(compute, snapshot)
     return {
         "cluster": service.cluster.name,
         "observer": service.node,
@@ -123,7 +139,7 @@ async def check_json(service: ControllerService, layout: Layout | None = None) -
                 "hint": one.hint,
                 "repair": one.repair,
             }
-            for one in (*findings(topology), *limits, *object_findings(site), *_foreign_findings(service))
+            for one in found
         ],
         "unknown": unknown,
     }

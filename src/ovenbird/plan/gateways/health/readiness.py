@@ -21,6 +21,7 @@ from ovenbird.plan.gateways.snapshot import (
     Report,
     Snapshot,
     has_busy_controller,
+    has_no_controller,
     stalled_hosts,
     stalled_senders,
     without_management,
@@ -191,7 +192,9 @@ def observe(before: ReadinessState, snapshot: Snapshot, now_s: float) -> tuple[R
 
     reported = {host.name: snapshot.reports[host.name].facts for host in hosts if host.name in snapshot.reports}
     computing = (name for name in reported if has_busy_controller(snapshot.reports[name]))
-    state = replace(state, computed_s=busy_gateways(before.computed_s, computing, now_s))
+    failed = {name for name in reported if has_no_controller(snapshot.reports[name])}
+    working = {name: at_s for name, at_s in before.computed_s.items() if name not in failed}
+    state = replace(state, computed_s=busy_gateways(working, computing, now_s))
     shutting_down = {name for name, facts in reported.items() if facts.leaving}
     chassis = chassis_states(snapshot)
     return state, Gateways(
