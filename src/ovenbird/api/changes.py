@@ -59,7 +59,7 @@ class Changes:
         known: Sequence[Document]
         documents: Sequence[Document] | Large[Document]
         if _is_large(body.documents):
-            known, packed = await self._in_child(partial(_hosts_and_all, body.documents), dry_run=body.dry_run)
+            known, packed = await self._in_child(partial(_hosts_and_all, body.documents))
             documents = Large(partial(pickle.loads, packed), respond)
         else:
             known = documents = await lane_of_change(dry_run=body.dry_run).run(parse_files, body.documents)
@@ -89,7 +89,7 @@ class Changes:
 
         keys: Sequence[Key] | Large[Key]
         if _is_large(body.documents) or len(body.objects) > LARGE_KEYS:
-            packed = await self._in_child(lambda: pickle.dumps(read()), dry_run=body.dry_run)
+            packed = await self._in_child(lambda: pickle.dumps(read()))
             keys = Large(partial(pickle.loads, packed), outcome_response)
         else:
             keys = await lane_of_change(dry_run=body.dry_run).run(read)
@@ -97,9 +97,9 @@ class Changes:
         outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
         return await _response(outcome, outcome_response, dry_run=body.dry_run)
 
-    async def _in_child[R](self, parse: Callable[[], R], *, dry_run: bool) -> R:
+    async def _in_child[R](self, parse: Callable[[], R]) -> R:
         async with self._parsing:
-            return await in_child(lane_of_change(dry_run=dry_run), parse)
+            return await in_child(parse)
 
 
 def _is_large(files: Sequence[File]) -> bool:

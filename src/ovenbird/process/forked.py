@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, NoReturn, cast
 
 from ovenbird.model.errors import Unavailable
-from ovenbird.process.background import Lane
+from ovenbird.process.tasks import in_detached_thread
 
 MAX_MEMORY_MIB = 4096
 """What the child may allocate."""
@@ -28,7 +28,7 @@ MAX_TIME_S = 100
 NICENESS = 10
 
 
-async def in_child[R](lane: Lane, compute: Callable[[], R]) -> R:
+async def in_child[R](compute: Callable[[], R]) -> R:
     """Return the result of a function, or raise its exception. Whatever else it changes is lost.
 
     It can read all memory, but none of the open files and sockets. Raises Unavailable if it reaches a limit.
@@ -44,7 +44,7 @@ async def in_child[R](lane: Lane, compute: Callable[[], R]) -> R:
         raise _too_large(f"no process could be started: {failure}") from None
     finally:
         os.close(writing)
-    collecting = asyncio.create_task(lane.run(_collect, pid, reading))
+    collecting = asyncio.create_task(in_detached_thread(_collect, pid, reading))
     try:
         result, error = await asyncio.shield(collecting)
     except asyncio.CancelledError:

@@ -8,7 +8,7 @@ from itertools import batched
 
 
 async def in_detached_thread[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Call a function that waits for another host and changes nothing on this one.
+    """Call a function that waits for another host or process, and that need not finish.
 
     Unlike with `asyncio.to_thread`, the event loop and the process end without waiting for the thread.
     """

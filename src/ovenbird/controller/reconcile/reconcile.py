@@ -3,13 +3,18 @@
 Changes to declared objects, hosts and NB are collected while the previous commit is in flight. Each iteration compiles
 the affected objects, compares them with NB, and commits the difference in one fenced transaction, so the work is
 proportional to the change. A slow background audit compares everything in slices, and any drift that it finds is an
-event. The reconciler must write NB only through `Leadership.commit`, and must never let one object block others.
+event. A large batch is planned by a child process, and a failover is written ahead of it (ADR 0069).
+
+The reconciler must write NB only through `Leadership.commit`, and must never let one object block others.
 """
 
 import asyncio
 import math
 import time
 from collections.abc import Collection, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
 
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
@@ -25,12 +30,13 @@ from ovenbird.controller.reconcile.migration import Arrivals
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.steps import add_steps, current_bfd, missing_options, write_options
 from ovenbird.controller.reconcile.unreachable_targets import UnreachableTargets
-from ovenbird.controller.reconcile.worklist import Worklist, halves
+from ovenbird.controller.reconcile.worklist import Batch, Worklist, halves
 from ovenbird.controller.store.fence import is_transient
 from ovenbird.controller.store.problems import ObjectProblem, Problems
 from ovenbird.controller.store.state import StateChange
 from ovenbird.controller.store.store import Store
 from ovenbird.model.cluster import Bfd
+from ovenbird.model.errors import Unavailable
 from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.model.objects.kinds import Key
 from ovenbird.ovsdb import Client, NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
@@ -42,6 +48,7 @@ from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS
 from ovenbird.plan.objects.rows import Plan
+from ovenbird.process.forked import in_child
 from ovenbird.process.waiting import wait_event
 
 AUDIT_EVERY_S = 60.0
@@ -49,6 +56,21 @@ IDLE_S = 1.0
 """Maximum time between iterations."""
 RETRY_S = 0.5
 """Delay after a transient failure of an NB commit."""
+LARGE_BATCH = 1000
+"""The number of objects whose plan takes about 0.1 s."""
+
+
+class _Plans(NamedTuple):
+    """The changes that a batch needs."""
+
+    whole: Plan
+    repairs: Plan
+    """The part that is drift."""
+    repaired: Sequence[Key]
+
+
+class _Overtaken(Exception):
+    """Something more important has happened while a batch was planned."""
 
 
 class Reconciler:
@@ -167,6 +189,8 @@ class Reconciler:
                 except LeadershipLost:
                     self._step_down()
                     self.problems.forget()
+                except _Overtaken:
+                    self._woken.set()
                 except OvsdbError as error:
                     # The outcome is unknown or NB is unreachable. The next iteration works from NB's actual content.
                     self._events.emit(NB_UNREACHABLE, error=str(error))
@@ -213,7 +237,7 @@ class Reconciler:
             return  # the replica is empty until it has been read again, which must not delete the placement
         is_due = time.monotonic() - self._checked_s >= min(IDLE_S, self._gateways.state.recheck_s)
         if is_due or self._recheck or self._scheduler.has_new_ports:
-            self._work.again(self._decide_placement())
+            self._work.place(self._decide_placement())
 
     def _decide_placement(self) -> frozenset[Key]:
         self._recheck = False
@@ -235,19 +259,38 @@ class Reconciler:
         changed = self._held_back | taken.changed
         self._held_back = changed & later
         revision = None if self._held_back else self._store.revision
-        self._work.again(later)
+        self._work.place(later)
+        is_moving = bool(moves) or self._is_urgent
+        if (first := self._placement_alone(batch, is_moving=is_moving)) is not None:
+            self._work.put_back(replace(batch, placed=frozenset()))
+            self._woken.set()
+            self._held_back, batch, revision = changed, first, None
 
         is_due = batch.owners or scheduler.pending_edits() or missing_options(self._nb.replica, self._bfd())
         if not is_due and revision == self._leadership.committed_revision:
             return
         try:
             async with self._planned_move.during(moves):
-                await self._realise(batch.owners, batch.suspects, revision)
-        except OvsdbError:
-            self._work.again(batch.declared)
-            self._work.suspect(batch.suspects)
+                await self._realise(batch, revision, may_fork=not is_moving)
+        except OvsdbError, _Overtaken:
+            self._work.put_back(batch)
             self._held_back = changed
             raise
+
+    def _placement_alone(self, batch: Batch, *, is_moving: bool) -> Batch | None:
+        """Return the part of a large batch that moves routers, if it is to be written first."""
+        if len(batch.owners) < LARGE_BATCH:
+            return None
+        moved = frozenset(filter(self._is_established, batch.placed))
+        # An edited router needs the rows of its dependents, such as the policy that protects its security groups.
+        if not (moved or is_moving) or moved & batch.edited:
+            return None
+        owners = moved | (batch.placed & {EARLIER_ORDERS, BFD_WATCH})
+        return Batch(owners, frozenset(), placed=owners)
+
+    def _is_established(self, key: Key) -> bool:
+        """Return whether an object is both declared and in NB."""
+        return self._store.inventory.get(key) is not None and any(self._nb.index.rows_of(key))
 
     def _step_down(self) -> None:
         self._epoch = None
@@ -260,7 +303,7 @@ class Reconciler:
         self._work.clear()
         self._epoch = epoch
         self._scheduler.take_over(self._nb.index)
-        self._decide_placement()  # the audit below finds what this changes
+        self._work.place(self._decide_placement())
         self._holders.take_over()
         self._arrivals.take_over()
         self._unreachable.take_over(self._holders.announced)
@@ -271,7 +314,7 @@ class Reconciler:
         if complete:
             self._work.suspect(differences)
         else:
-            self._work.again(differences)
+            self._work.edit(differences)
 
     # Writing to NB.
 
@@ -295,26 +338,70 @@ class Reconciler:
         desired = {key: compile_object(key, inventory, context) for key in owners}
         return diff(owners, desired, self._nb.index)
 
-    async def _realise(self, owners: Collection[Key], suspects: Collection[Key], revision: int | None) -> None:
-        """Commit the changes that these objects need, and record `revision` in NB unless it is None."""
-        repairs = self._plan(suspects) if suspects else Plan()
-        repaired = [key for key in sorted(suspects) if self._plan((key,))] if repairs else []
+    def _plan_to_write(self, owners: Collection[Key]) -> Plan:
+        if not (self._store.synced and self._nb.synced):
+            # A replica lost sync during this iteration. Unknown objects must not be treated as deleted.
+            raise NotConnected("the replica of the desired state or of NB is not in sync")
+        return self._plan(owners)
+
+    def _plans(self, batch: Batch) -> _Plans:
+        whole = self._plan_to_write(batch.owners)
+        repairs = self._plan(batch.suspects) if whole and batch.suspects else Plan()
+        return _Plans(whole, repairs, [key for key in sorted(batch.suspects) if self._plan((key,))] if repairs else [])
+
+    async def _plans_from_child(self, batch: Batch) -> _Plans:
+        """Go on deciding the placement while a child process plans. Raises `_Overtaken` if a router must change."""
+        planning = asyncio.create_task(in_child(partial(self._plans, batch)), eager_start=True)
+        planning.add_done_callback(lambda _: self._woken.set())
         try:
-            await self._commit(owners, revision)
+            while not planning.done():
+                await wait_event(self._woken, min(IDLE_S, self._gateways.state.recheck_s))
+                self._woken.clear()
+                self._leadership.watchdog.mark()
+                if not self.has_taken_over or self._store.paused:
+                    raise _Overtaken
+                self._place()
+                due = self._work.placed - self._scheduler.waiting_routers()
+                if self._is_urgent or any(map(self._is_established, due)):
+                    raise _Overtaken
+            return planning.result()
+        finally:
+            planning.cancel()
+            self._woken.set()  # for whatever has happened meanwhile
+
+    async def _realise(self, batch: Batch, revision: int | None, *, may_fork: bool) -> None:
+        """Commit the changes that a batch needs, and record `revision` in NB unless it is None."""
+        owners, planned = batch.owners, self._scheduler.orders.placement
+
+        def require_placement() -> None:
+            if planned != self._scheduler.orders.placement:  # a new plan would move routers that wait for their turn
+                raise _Overtaken
+
+        plans = None
+        if may_fork and len(owners) >= LARGE_BATCH:
+            try:
+                plans = await self._plans_from_child(batch)
+            except Unavailable:  # the host is short of memory, which must not keep the change from NB
+                require_placement()
+        if plans is None:
+            plans = self._plans(batch)
+        try:
+            await self._commit(owners, plans.whole, revision, has_orders=planned == self._scheduler.orders.placement)
         except (TransactionError, SchemaError) as error:
             if is_transient(error):
                 raise
+            require_placement()
             # NB rejects one of the objects. Bisect so that the others are committed, and record the revision last.
             for part in halves(owners):
                 await self._isolate(part)
             await self._leadership.commit("revision", revision=revision)
-        if repairs:
-            self._report(repairs, repaired)
+        if plans.repairs:
+            self._report(plans.repairs, plans.repaired)
 
     async def _isolate(self, owners: Collection[Key]) -> None:
         await self._nb.settle(self._leadership.confirmed)
         try:
-            await self._commit(owners, None)
+            await self._commit(owners, self._plan_to_write(owners), None, has_orders=True)
         except (TransactionError, SchemaError) as error:
             if is_transient(error):
                 raise
@@ -325,31 +412,31 @@ class Reconciler:
                 problem = ObjectProblem("refused", str(error))
                 self.problems.record(owners, {key: (problem,) for key in owners}, time.monotonic())
 
-    async def _commit(self, owners: Collection[Key], revision: int | None) -> None:
-        plan = self._plan(owners)
-        if not (self._store.synced and self._nb.synced):
-            # A replica lost sync during this iteration. Unknown objects must not be treated as deleted.
-            raise NotConnected("the replica of the desired state or of NB is not in sync")
+    async def _commit(self, owners: Collection[Key], plan: Plan, revision: int | None, *, has_orders: bool) -> None:
+        """Write a plan if anything is due. Without `has_orders`, it was made before the latest placement."""
         due = missing_options(self._nb.replica, self._bfd())
         is_new_revision = revision not in (None, self._leadership.committed_revision)
         if plan or due or is_new_revision or self._scheduler.pending_edits():
-            await self._write(plan, due, revision)
+            await self._write(plan, due, revision, has_orders=has_orders)
         self._record_problems(owners, plan)
 
-    async def _write(self, plan: Plan, options: dict[str, dict[str, str]], revision: int | None) -> None:
-        edits = self._scheduler.pending_edits()
+    async def _write(
+        self, plan: Plan, options: dict[str, dict[str, str]], revision: int | None, *, has_orders: bool
+    ) -> None:
+        edits = self._scheduler.pending_edits() if has_orders else ()
 
         def fill(txn: Transaction) -> None:
             add_steps(txn, plan.steps)
             add_edits(txn, edits)
             write_options(txn, options)
-            if self._scheduler.orders.is_unwritten:
+            if has_orders and self._scheduler.orders.is_unwritten:
                 txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=())
 
         started_s = time.monotonic()
         comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
         await self._leadership.commit(comment, fill, rows=len(plan.steps) + len(edits), revision=revision)
-        self._scheduler.note_written(edits)
+        if has_orders:
+            self._scheduler.note_written(edits)
         if options:
             self._bfd_written_s = time.monotonic()
         self._leadership.watchdog.mark()

@@ -20,6 +20,10 @@ class Batch:
     """Objects included only because their NB rows were modified or the audit found a difference."""
     changed: frozenset[Key] = frozenset()
     """The subset of `declared` whose rows depend on an object that changed since the last iteration."""
+    placed: frozenset[Key] = frozenset()
+    """The subset of `declared` whose rows depend on a change of the placement."""
+    edited: frozenset[Key] = frozenset()
+    """The subset of `declared` whose own declaration may differ from the one that NB has."""
 
     @property
     def owners(self) -> frozenset[Key]:
@@ -30,7 +34,8 @@ class Batch:
         """Return the batch without these objects."""
         if not owners:
             return self
-        return Batch(*(keys.difference(owners) for keys in (self.declared, self.suspects, self.changed)))
+        parts = self.declared, self.suspects, self.changed, self.placed, self.edited
+        return Batch(*(keys.difference(owners) for keys in parts))
 
 
 class Worklist:
@@ -39,15 +44,19 @@ class Worklist:
     def __init__(self) -> None:
         self._before: dict[Key, Declared | None] = {}
         self._again: set[Key] = set()
+        self.placed: set[Key] = set()
+        self._edited: set[Key] = set()
         self._suspects: set[Key] = set()
 
     def __bool__(self) -> bool:
-        return bool(self._before or self._again or self._suspects)
+        return bool(self._before or self._again or self.placed or self._edited or self._suspects)
 
     def clear(self) -> None:
         """Discard everything, because a full comparison follows."""
         self._before.clear()
         self._again.clear()
+        self.placed.clear()
+        self._edited.clear()
         self._suspects.clear()
 
     def change(self, objects: dict[Key, Declared | None]) -> None:
@@ -56,8 +65,23 @@ class Worklist:
             self._before.setdefault(key, old)
 
     def again(self, owners: Iterable[Key]) -> None:
-        """Queue objects because an input of their rows has changed, or because their write did not happen."""
+        """Queue objects because an input of their rows has changed."""
         self._again.update(owners)
+
+    def place(self, owners: Iterable[Key]) -> None:
+        """Queue objects because the placement of routers has changed."""
+        self.placed.update(owners)
+
+    def edit(self, owners: Iterable[Key]) -> None:
+        """Queue objects whose declaration may have changed, if their previous values are unknown."""
+        self._edited.update(owners)
+
+    def put_back(self, batch: Batch) -> None:
+        """Queue a batch that was not written."""
+        self.again(batch.declared)
+        self.place(batch.placed)
+        self.edit(batch.edited)
+        self.suspect(batch.suspects)
 
     def suspect(self, owners: Iterable[Key]) -> None:
         """Queue objects because their NB rows may have drifted."""
@@ -66,8 +90,9 @@ class Worklist:
     def take(self, inventory: Inventory) -> Batch:
         """Return the queued objects and their dependents, and clear the worklist."""
         changed = self._dirty(inventory)
-        declared = frozenset(self._again) | changed
-        batch = Batch(declared, frozenset(self._suspects) - declared, changed)
+        declared = changed | self._again | self.placed | self._edited
+        edited = changed.intersection(self._before) | self._edited
+        batch = Batch(declared, frozenset(self._suspects) - declared, changed, frozenset(self.placed), edited)
         self.clear()
         return batch
 

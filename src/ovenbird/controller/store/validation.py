@@ -58,7 +58,7 @@ class Validator:
             with state.snapshot() as frozen:
                 if steps.render is None:
                     admission = await lane.run(steps.admit(frozen))
-                elif isinstance(found := await in_child(lane, partial(_in_child, frozen, steps)), Admission):
+                elif isinstance(found := await in_child(partial(_in_child, frozen, steps)), Admission):
                     admission = await lane.run(_with_view, found, frozen)
                 else:
                     return Proposal(found, None)
