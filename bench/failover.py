@@ -160,9 +160,11 @@ def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
 
 
 def await_rest(lab: Lab) -> None:
-    """Wait until ovn-northd and ovn-controller use less than a fifth of a core on all hosts together."""
+    """Wait until OVN's daemons and databases together use less than a fifth of a core."""
     daemons = [each for node in lab.nodes.values() for each in node.pids().items()]
-    pids = [process.pid for name, process in daemons if name in ("ovn-controller", "ovn-northd")]
+    pids = [
+        process.pid for name, process in daemons if name in ("ovn-controller", "ovn-northd", "ovnnb_db", "ovnsb_db")
+    ]
     readings = []
 
     def is_at_rest() -> bool:

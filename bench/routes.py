@@ -8,7 +8,7 @@ wait for that, `stall_ms`, is how much later the controller could have noticed a
 `bench.command_cases` follow.
 
 Each slow request is then sent again, and halfway through it the gateway with the routers loses its uplink. `acted_ms`
-is the time until their new priorities are in NB.
+is the time until their new priorities are in NB. Neither counts the time in which a hypervisor withheld a CPU.
 """
 
 import argparse
@@ -18,13 +18,14 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from datetime import datetime
 from functools import partial
-from multiprocessing.sharedctypes import Synchronized
 from pathlib import Path
+from tempfile import TemporaryFile
+from typing import NamedTuple, TextIO
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.command_cases import COMMANDS, MANIFEST
@@ -33,11 +34,13 @@ from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.route_cases import Case, cases
 from bench.sites import SITES, Site
+from bench.withheld import Period, overlap_ns, withheld_periods
 from tests.waiting import complete_lines, eventually_sync
 
 from ovenbird.client.client import Client, connection_to
 from ovenbird.controller.events import GATEWAY_UNFIT, NB_COMMITTED
 from ovenbird.model.errors import OvenbirdError
+from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.lab.database import ovenbird_rows
 from ovenbird_lab.lab.faults import heal
 from ovenbird_lab.lab.lab import Lab, remove
@@ -50,27 +53,42 @@ SLOW_S = 0.5
 _ROWS = {"Object": ("kind", "name", "spec", "assigned", "revision"), "Attachment": ("port", "node", "spec", "status")}
 
 
-def _probe(socket: Path, longest_s: Synchronized[float]) -> None:
+class _Measured(NamedTuple):
+    results: dict[str, object]
+    period: Period
+    goals: Sequence[Goal] = ()
+
+
+def _probe(socket: Path, waits: TextIO) -> None:
     api = Client([socket])
     while True:
-        began_s = time.monotonic()
+        began_ns = time.time_ns()
         api.get("/health/live", timeout_s=READY_S)
-        longest_s.value = max(longest_s.value, time.monotonic() - began_s)
+        print(began_ns, time.time_ns(), file=waits, flush=True)
         time.sleep(PROBE_S)
 
 
 @contextmanager
-def _probing(socket: Path) -> Iterator[Synchronized[float]]:
-    """Provide the longest wait so far. The readers' threads would delay a probe in this process."""
-    context = multiprocessing.get_context("fork")
-    longest_s = context.Value("d", 0.0)
-    process = context.Process(target=_probe, args=(socket, longest_s))
-    process.start()
-    try:
-        yield longest_s
-    finally:
-        process.kill()
-        process.join()
+def _printing_with_stalls(socket: Path) -> Iterator[list[_Measured]]:
+    """Probe the agent, and afterwards print each result with the longest wait during its period."""
+    measured: list[_Measured] = []
+    with TemporaryFile("w+") as file:
+        with withheld_periods() as withheld:
+            # The readers' threads would delay a probe in this process.
+            process = multiprocessing.get_context("fork").Process(target=_probe, args=(socket, file))
+            process.start()
+            try:
+                yield measured
+            finally:
+                process.kill()
+                process.join()
+        file.seek(0)
+        waits = [tuple(map(int, line.split())) for line in file]
+    for results, (began_ns, ended_ns), goals in measured:
+        own = [(first, last) for first, last in waits if first < ended_ns and last > began_ns]
+        stall_ns = max((last - first - overlap_ns(withheld, first, last) for first, last in own), default=0)
+        results["stall_ms"] = round(stall_ns / NS_PER_MS)
+        print_line(results, Goal("stall_ms", "<=", 200), Goal("unexpected", "<=", 0), *goals)
 
 
 def _send(socket: Path, case: Case, declared: int) -> str:
@@ -109,19 +127,24 @@ def _load(lab: Lab, case: Case, count: int, declared: int) -> tuple[list[str], f
     return errors, took_s
 
 
+def _await_realised(lab: Lab) -> None:
+    Client(lab.central_sockets()).post("/v1/wait", {"timeout_s": READY_S}, timeout_s=2 * READY_S)
+    await_rest(lab)
+
+
 def _acted_ms(lab: Lab, load: Callable[[], object], after_s: float) -> int:
     """Return how long the controller takes to act on a failure that happens during a load."""
     gateway, central = gather_routers(lab), lab.node("c1")
-    await_rest(lab)
-    with ThreadPoolExecutor(1) as sender:
+    with withheld_periods() as withheld, ThreadPoolExecutor(1) as sender:
+        _await_realised(lab)
         sent = sender.submit(load)
         time.sleep(after_s)
-        failed_s = time.time()
+        failed_ns = time.time_ns()
         cut_uplink(lab, gateway)
-        acted_s = _logged_s(central, NB_COMMITTED, _logged_s(central, GATEWAY_UNFIT, failed_s))
+        acted_ns = round(1e9 * _logged_s(central, NB_COMMITTED, _logged_s(central, GATEWAY_UNFIT, failed_ns / 1e9)))
         sent.result()
     heal(lab)
-    return round(1000 * (acted_s - failed_s))
+    return round((acted_ns - failed_ns - overlap_ns(withheld, failed_ns, acted_ns)) / NS_PER_MS)
 
 
 def measure(lab: Lab, site: Site, name: str, only: str) -> None:
@@ -130,22 +153,22 @@ def measure(lab: Lab, site: Site, name: str, only: str) -> None:
     agent, declared = central.daemon("agent").pid, Client([socket]).get("/v1/objects")["revision"]
     rows = {table: ovenbird_rows(central, table, *columns) for table, columns in _ROWS.items()}
     slow: dict[str, tuple[Callable[[], object], float]] = {}
-    with _probing(socket) as longest_s:
+    with _printing_with_stalls(socket) as measured:
         for case in (each for each in cases(site, rows) if only in str(each)):
             for count in (1, READERS) if case.method == "GET" and case.label != "first" else (1,):
-                began_s, cpu_s, longest_s.value = time.monotonic(), process_counters(agent)[0], 0.0
+                began_ns, cpu_s = time.time_ns(), process_counters(agent)[0]
                 errors, took_s = (load := partial(_load, lab, case, count, declared))()
-                loaded_s, cpu_s = time.monotonic() - began_s, process_counters(agent)[0] - cpu_s
+                ended_ns, cpu_s = time.time_ns(), process_counters(agent)[0] - cpu_s
                 Client([socket]).get("/health/live", timeout_s=READY_S)  # the probe's last wait has ended too
                 results = {"name": f"{case}, site {name}", "readers": count, "ms": round(1000 * took_s)}
-                results |= {"agent_cpu_ms": round(1000 * cpu_s), "stall_ms": round(1000 * longest_s.value)}
+                results |= {"agent_cpu_ms": round(1000 * cpu_s)}
                 unexpected = [error for error in errors if bool(error) != case.is_refused]
                 results |= {"unexpected": len(unexpected)} | ({"error": unexpected[0]} if unexpected else {})
-                print_line(results, Goal("stall_ms", "<=", 200), Goal("unexpected", "<=", 0))
-                if loaded_s >= SLOW_S:
+                measured.append(_Measured(results, (began_ns, ended_ns)))
+                if (loaded_s := (ended_ns - began_ns) / 1e9) >= SLOW_S:
                     slow[f"{case}, site {name}"] = load, loaded_s / 2
-            if case.is_change:
-                await_rest(lab)
+            if case.is_change and case.route in ("POST /v1/apply", "POST /v1/delete"):
+                _await_realised(lab)
     idle_ms = statistics.median(_acted_ms(lab, lambda: None, 0) for _ in range(3)) if slow else 0
     for label, (load, after_s) in slow.items():
         acted_ms = _acted_ms(lab, load, after_s)
@@ -164,19 +187,19 @@ def measure_commands(lab: Lab, site: Site, name: str, only: str) -> None:
     """Print the result of each command."""
     (socket,), central = lab.central_sockets(), lab.node("c1")
     central.path(MANIFEST).write_text(site.manifest())
-    with _probing(socket) as longest_s:
+    with _printing_with_stalls(socket) as measured:
         for command in (each for each in COMMANDS if only in str(each)):
-            longest_s.value = 0.0
+            began_ns = time.time_ns()
             took_ms, error = _run(central, str(command))
-            results = {"name": f"{command}, site {name}", "ms": took_ms, "stall_ms": round(1000 * longest_s.value)}
+            results = {"name": f"{command}, site {name}", "ms": took_ms}
             results |= {"unexpected": int(bool(error))} | ({"error": error} if error else {})
-            goals = [Goal("stall_ms", "<=", 200), Goal("unexpected", "<=", 0)]
+            goals, period = [], (began_ns, time.time_ns())
             if command.peer and site.routers > 1:  # at the smallest site, the start of Python is most of the time
                 peer_ms, error = _run(central, command.peer)
                 assert not error, error
                 results |= {"peer_ms": peer_ms, "ours_to_peer": round(took_ms / peer_ms, 2)}
                 goals.append(Goal("ours_to_peer", "<=", command.most_to_peer))
-            print_line(results, *goals)
+            measured.append(_Measured(results, period, goals))
 
 
 def main() -> None:

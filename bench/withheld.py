@@ -3,7 +3,7 @@
 A hypervisor can withhold a CPU for 100 ms at a time. Every packet that waits for a process on that CPU is then late,
 whatever the lab does. Steal time shows how long that was in total, but not when.
 
-    python -I withheld.py CPU      prints "START_NS END_NS" for each period, until its input is closed
+    python -I withheld.py CPU      prints "START_NS END_NS" for each period, once its input is readable
 """
 
 import os
@@ -37,7 +37,7 @@ def withheld_periods() -> Iterator[list[Period]]:
             watchers[f"cpu{cpu}"] = stack.enter_context(process)
         yield periods
         for name, watcher in watchers.items():
-            found = batched(map(int, watcher.communicate()[0].split()), 2, strict=True)
+            found = batched(map(int, watcher.communicate(b"\n")[0].split()), 2, strict=True)
             assert watcher.returncode == 0, f"{name} was not watched"
             periods += within_steal_time(found, round((stolen_ms()[name] - before_ms[name]) * 1e6))
 

@@ -2,10 +2,12 @@
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
+from weakref import WeakValueDictionary
 
 from starlette.requests import Request
 
-from ovenbird.api.http.boundary import NOT_FOUND
+from ovenbird.api.http.boundary import NOT_FOUND, JsonResponse
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.objects import schemas
 from ovenbird.api.objects.objects import change_json, outcome_json
@@ -20,6 +22,7 @@ from ovenbird.model.objects.kinds import KINDS
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.objects.change import Change
 from ovenbird.process.background import READING, lane_of_change
+from ovenbird.process.shared_runs import SharedRuns
 
 READY_S = 4.0
 READ_S = 20.0
@@ -34,8 +37,10 @@ class History:
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._store = service.store
+        self._shown = WeakValueDictionary[int, SharedRuns[JsonResponse[RevisionChanges]]]()
+        """The revisions that are being read. Their changes never change, so later readers can join."""
 
-    async def changes(self, request: Request, query: OneRevision) -> RevisionChanges:
+    async def changes(self, request: Request, query: OneRevision) -> JsonResponse[RevisionChanges]:
         """Return the changes that a revision made, with old and new values.
 
         A deleted object has its last values as the old values. Passwords are hidden from all users. The errors are
@@ -43,11 +48,19 @@ class History:
         """
         await self._catch_up(query.revision)
         if not query.revision:
-            return {"revision": 0, "changes": []}
+            return JsonResponse({"revision": 0, "changes": []})
+        runs = self._shown.setdefault(query.revision, SharedRuns(partial(self._changes_of, query.revision)))
+        return await runs.recent_result(0)
+
+    async def _changes_of(self, revision: int) -> JsonResponse[RevisionChanges]:
         objects = {kind: dict(self._store.inventory.of_kind(kind)) for kind in KINDS}
-        since = await self._read(query.revision - 1, f"cannot show the changes of revision {query.revision}")
-        changes = await READING.run(lambda: [_change_json(each) for each in since.first_changes(objects)])
-        return {"revision": query.revision, "changes": changes}
+        since = await self._read(revision - 1, f"cannot show the changes of revision {revision}")
+
+        def render() -> JsonResponse[RevisionChanges]:
+            changes = [_change_json(each) for each in since.first_changes(objects)]
+            return JsonResponse({"revision": revision, "changes": changes})
+
+        return await READING.run(render)
 
     async def rollback(self, request: Request, body: Rollback) -> RolledBack:
         """Return the network objects to their state at a revision, as one new revision.

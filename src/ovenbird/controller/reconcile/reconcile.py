@@ -48,6 +48,7 @@ from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS
 from ovenbird.plan.objects.rows import Plan
+from ovenbird.process.background import CHANGING
 from ovenbird.process.forked import in_child
 from ovenbird.process.waiting import wait_event
 
@@ -118,7 +119,7 @@ class Reconciler:
         """The epoch for which the takeover of NB has been done."""
         self._woken = asyncio.Event()
         self._held_back: frozenset[Key] = frozenset()
-        """Routers that changed while they were waiting for a planned move, so that NB is out of date for them."""
+        """Changed objects that are queued again, such as routers that wait for a planned move. NB is out of date."""
         store.subscribe(self._on_store)
         nb.subscribe(self._on_nb)
         leadership.on_change(self._woken.set)
@@ -216,6 +217,8 @@ class Reconciler:
         await self._nb.settle(self._leadership.confirmed)
         if self._epoch != self._leadership.epoch:
             await self._take_over()
+        if self._work.changes >= LARGE_BATCH:
+            await self._find_dependents()
         self._place()
         self._work.again(self._holders.follow() | self._arrivals.follow())
         self._work.again(self._unreachable.follow(self._holders.announced))
@@ -230,6 +233,14 @@ class Reconciler:
             in_nb = placement_in_nb(self._store.inventory, self._nb.index, self._names)
             await copy_priorities(self._sb, in_nb, self._names)
         await self._planned_move.delete_leftovers()
+
+    async def _find_dependents(self) -> None:
+        """Queue the objects that depend on a large change, and find them in a thread."""
+        work, self._work = self._work, Worklist()
+        with self._store.state.snapshot() as frozen:
+            batch = await CHANGING.run(lambda: work.take(frozen.inventory))
+        self._work.put_back(batch)
+        self._held_back |= batch.changed
 
     def _place(self) -> None:
         """Recompute the placement of routers on gateways if it may have changed."""

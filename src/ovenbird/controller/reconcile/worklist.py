@@ -51,6 +51,11 @@ class Worklist:
     def __bool__(self) -> bool:
         return bool(self._before or self._again or self.placed or self._edited or self._suspects)
 
+    @property
+    def changes(self) -> int:
+        """The number of changed objects whose dependents have not been found yet."""
+        return len(self._before)
+
     def clear(self) -> None:
         """Discard everything, because a full comparison follows."""
         self._before.clear()
