@@ -11,8 +11,10 @@ from tests.waiting import eventually_sync
 
 from ovenbird.central.raft.member import DATABASE_CONNECTIONS_ABORTED, DATABASE_ELECTION_STARTED
 from ovenbird.model.cluster import Database
+from ovenbird.model.layout import Layout
 from ovenbird_lab.lab.faults import Partition, Stop
 from ovenbird_lab.lab.lab import Lab
+from ovenbird_lab.lab.node import Node
 
 TIMER_S = 16
 LONG_TIMER = Topology(replace(CENTRALS_ONLY.spec, election_timer_ms=1000 * TIMER_S))
@@ -43,11 +45,32 @@ def test_changes_go_on_without_waiting_for_the_timer(lab: Lab, event) -> None:
         assert [node.run(to_server).stdout for node in lab.running_centrals()] == ["", ""]
 
 
+def host_that_leads_only(lab: Lab, database: Database) -> Node:
+    """The agents of the other hosts may have no other reason to be connected to it."""
+
+    def find() -> Node | None:
+        for node in lab.running_centrals():
+            led = [each for each in Database if raft_status(node, each).is_leader]
+            if led == [database]:
+                return node
+            if database in led:
+                other = next(each for each in led if each is not database)
+                control = f"{Layout().database_run(other)}.ctl"
+                node.run(["ovs-appctl", "-t", control, "cluster/failure-test", "transfer-leadership"]).checked()
+        return None
+
+    leader = eventually_sync(find, within_s=60, every_s=1)
+    to_leader = ["ss", "-Htnp", "state", "established", f"dst {leader.address}"]
+    followers = [node for node in lab.running_centrals() if node.name != leader.name]
+    eventually_sync(lambda: all('"ovenbird"' in node.run(to_leader).stdout for node in followers), within_s=10)
+    return leader
+
+
 @pytest.mark.parametrize("verdict", ["drop", "reject with tcp reset"])
 @pytest.mark.parametrize("database", [Database.OVENBIRD, Database.SB], ids=["written", "idle"])
 def test_leader_that_only_refuses_new_connections_is_not_deposed(lab: Lab, database: Database, verdict: str) -> None:
     await_healthy(lab)
-    leader = next(node for node in lab.running_centrals() if raft_status(node, database).is_leader)
+    leader = host_that_leads_only(lab, database)
     terms, until_s = [raft_status(leader, each).term for each in Database], time.monotonic() + 4
     rule = f"type filter hook input priority -5; tcp dport {{ 6643, 6644, 6663 }} tcp flags == syn {verdict};"
 

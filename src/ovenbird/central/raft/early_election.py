@@ -8,7 +8,7 @@ import json
 import time
 import uuid
 from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import dataclass, replace
 
 from ovenbird.central.raft.leader_probe import PROBE_S, SILENT_PROBES, accepts_connections, examine_leader
@@ -18,6 +18,7 @@ from ovenbird.model.cluster import JOIN_PORT, Cluster, Database
 from ovenbird.model.lenient_json import from_json
 from ovenbird.model.reports.raft_status import LeaderOpinion, RaftStatus
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.ovsdb.connection import Connection, connections_to
 from ovenbird.ovsdb.remotes import open_streams, parse_remote
 from ovenbird.pki.api_request import request_json
 from ovenbird.plan.raft.election_timer import is_waiting_for_leader
@@ -33,6 +34,7 @@ from ovenbird.process.waiting import async_attempts
 ANSWER_S = SILENT_PROBES * PROBE_S + 1.0
 GRACE_S = 0.05
 """How long further answers are awaited after those of a majority. They may show a member with a longer log."""
+CONNECT_S, CONNECT_TIMEOUT_S = 1.0, 30.0
 MAX_PAUSE_S = 5.0
 """Inquiries slow down to this interval. A firewall may drop the probes of a leader that works."""
 ELECTION_S, ELECTION_POLL_S = 0.5, 0.025
@@ -57,6 +59,26 @@ class EarlyElection:
 
     async def watch_leader(self, report: Report) -> None:
         """Probe the leader until cancelled, and ask the other members when it does not accept a connection."""
+        await first_of(self._probe_leader(report), self._stay_connected())
+
+    async def _stay_connected(self) -> None:
+        """Keep a connection to the leader's host for `examine_leader`. Usually, the agent has one anyway."""
+        async with AsyncExitStack() as own:
+            while True:
+                await asyncio.sleep(CONNECT_S)
+                status = self.latest()
+                if status.is_leader or not status.is_serving:
+                    continue
+                host = parse_remote(status.leader_address).host
+                remotes = map(parse_remote, self.cluster().central_remotes(self.database))
+                if not connections_to(host) and (remote := next((one for one in remotes if one.host == host), None)):
+                    await own.aclose()
+                    with suppress(OvsdbError, OSError):
+                        tls = tls_of(self.cluster())
+                        opened = await Connection.open(remote, tls, probe_interval_ms=0, timeout_s=CONNECT_TIMEOUT_S)
+                        own.push_async_callback(opened.close)
+
+    async def _probe_leader(self, report: Report) -> None:
         answered_in, pause_s, next_s = 0, 0.0, 0.0
         while self.cluster().tls:  # the other hosts have no API without it
             await asyncio.sleep(PROBE_S)
