@@ -1,6 +1,6 @@
 """Benchmark: the time that each route and command takes, and for how long it holds up the controller.
 
-    .venv/bin/python -m bench.routes [--sites NAME...] [--only TEXT]        (needs root and an idle machine)
+    .venv/bin/python -m bench.routes [--sites NAME...] [--only REGEX]        (needs root and an idle machine)
 
 It uses the lab of `bench.failover`, and prints one JSON line for each request of `bench.route_cases`. A GET is also
 sent by 50 readers at once. Meanwhile another process asks the same agent for `/health/live` every 10 ms. The longest
@@ -15,6 +15,7 @@ import argparse
 import json
 import multiprocessing
 import os
+import re
 import statistics
 import sys
 import time
@@ -50,6 +51,7 @@ from ovenbird_lab.lab.spec import from_yaml
 READERS = 50
 PROBE_S = 0.01
 SLOW_S = 0.5
+_FORK = multiprocessing.get_context("fork")
 _ROWS = {"Object": ("kind", "name", "spec", "assigned", "revision"), "Attachment": ("port", "node", "spec", "status")}
 
 
@@ -75,7 +77,7 @@ def _printing_with_stalls(socket: Path) -> Iterator[list[_Measured]]:
     with TemporaryFile("w+") as file:
         with withheld_periods() as withheld:
             # The readers' threads would delay a probe in this process.
-            process = multiprocessing.get_context("fork").Process(target=_probe, args=(socket, file))
+            process = _FORK.Process(target=_probe, args=(socket, file))
             process.start()
             try:
                 yield measured
@@ -135,14 +137,16 @@ def _await_realised(lab: Lab) -> None:
 def _acted_ms(lab: Lab, load: Callable[[], object], after_s: float) -> int:
     """Return how long the controller takes to act on a failure that happens during a load."""
     gateway, central = gather_routers(lab), lab.node("c1")
-    with withheld_periods() as withheld, ThreadPoolExecutor(1) as sender:
+    sender = _FORK.Process(target=load)  # in this process, its threads would delay the failure itself
+    with withheld_periods() as withheld:
         _await_realised(lab)
-        sent = sender.submit(load)
+        sender.start()
         time.sleep(after_s)
         failed_ns = time.time_ns()
         cut_uplink(lab, gateway)
         acted_ns = round(1e9 * _logged_s(central, NB_COMMITTED, _logged_s(central, GATEWAY_UNFIT, failed_ns / 1e9)))
-        sent.result()
+        sender.join()
+        assert sender.exitcode == 0
     heal(lab)
     return round((acted_ns - failed_ns - overlap_ns(withheld, failed_ns, acted_ns)) / NS_PER_MS)
 
@@ -154,7 +158,7 @@ def measure(lab: Lab, site: Site, name: str, only: str) -> None:
     rows = {table: ovenbird_rows(central, table, *columns) for table, columns in _ROWS.items()}
     slow: dict[str, tuple[Callable[[], object], float]] = {}
     with _printing_with_stalls(socket) as measured:
-        for case in (each for each in cases(site, rows) if only in str(each)):
+        for case in (each for each in cases(site, rows) if re.search(only, str(each))):
             for count in (1, READERS) if case.method == "GET" and case.label != "first" else (1,):
                 began_ns, cpu_s = time.time_ns(), process_counters(agent)[0]
                 errors, took_s = (load := partial(_load, lab, case, count, declared))()
@@ -187,8 +191,10 @@ def measure_commands(lab: Lab, site: Site, name: str, only: str) -> None:
     """Print the result of each command."""
     (socket,), central = lab.central_sockets(), lab.node("c1")
     central.path(MANIFEST).write_text(site.manifest())
+    gather_routers(lab)  # the last failure may still be moving routers
+    _await_realised(lab)
     with _printing_with_stalls(socket) as measured:
-        for command in (each for each in COMMANDS if only in str(each)):
+        for command in (each for each in COMMANDS if re.search(only, str(each))):
             began_ns = time.time_ns()
             took_ms, error = _run(central, str(command))
             results = {"name": f"{command}, site {name}", "ms": took_ms}
@@ -207,7 +213,7 @@ def main() -> None:
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--sites", nargs="+", choices=("one", "reference"), default=["one", "reference"])
-    parser.add_argument("--only", default="", help="only the requests whose name contains this")
+    parser.add_argument("--only", default="", help="only the requests whose name matches this regular expression")
     options, name = parser.parse_args(), f"routes{os.getpid()}"
     for site in options.sites:
         try:

@@ -141,6 +141,14 @@ async def test_planned_move_neither_restarts_a_large_change_nor_is_lost_to_it(db
     assert planners.started() == 1
 
 
+async def test_large_change_reaches_nb_although_routers_keep_failing_over(dbs, service, chassis, planners, monkeypatch):
+    monkeypatch.setattr(reconcile, "MAX_RESTARTS", 1)
+    await begin_large_change(service, chassis, planners)
+    await chassis.report("g1", fitness=uplink("bad"))
+    await require_whole_change(dbs, service)
+    assert (planners.started(), order(service, "r1")) == (1, ["g2", "g1"])
+
+
 async def test_large_change_reaches_nb_although_no_process_can_be_started(dbs, service, planners, monkeypatch):
     def refuse():
         raise OSError(errno.ENOMEM, "no memory")

@@ -129,7 +129,8 @@ async def test_hosts_are_not_rolled_back_and_their_passwords_are_not_kept(servic
     await store.write(lambda: delete_host(store.state, "h1", Transaction("remove h1")))
     before = declared(service)
 
-    shown = [await History(service).changes(None, OneRevision(revision=revision)) for revision in (2, 4)]
+    responses = [await History(service).changes(None, OneRevision(revision=revision)) for revision in (2, 4)]
+    shown = [json.loads(each.body) for each in responses]
     assert [[each["action"] for each in one["changes"]] for one in shown] == [["update"], ["update"]]
     rows = [history.Previous(row["revision"], row["content"]) for row in await stored(service)]
     assert "-secret" not in f"{shown} {list(history._lines(rows))}"

@@ -37,6 +37,7 @@ from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 from ovenbird.plan.status.views.conditions import WORST_FIRST, Condition, Conditions
 from ovenbird.plan.status.views.diagram import Diagram, draw
 from ovenbird.plan.workloads.inventory import Workload
+from ovenbird.process.background import READING
 from ovenbird.process.shared_runs import SharedRuns
 
 
@@ -216,16 +217,16 @@ class WebUi:
         service = self._service
         conditions = Conditions(snapshot, health)
         newest = self._events.since(0)[-MAX_EVENTS:]
+        types = {each.port: str(each.spec.get("type")) for each in service.store.attachments()}
+        with service.store.state.snapshot() as frozen:
+            picture = await READING.run(lambda: draw(conditions, service.cluster.hosts, frozen.inventory))
+            listed = await READING.run(lambda: tables(conditions, frozen.inventory, types))
         return {
             **self._reporter.summary(snapshot, health),
             "traffic": traffic(snapshot, health),
             "hosts": hosts(conditions, service.cluster.hosts),
-            "picture": draw(conditions, service.cluster.hosts, service.store.inventory),
-            "tables": tables(
-                conditions,
-                service.store.inventory,
-                {each.port: str(each.spec.get("type")) for each in service.store.attachments()},
-            ),
+            "picture": picture,
+            "tables": listed,
             "routers": self._routers(conditions, health),
             "events": [event_json(each) for each in reversed(newest)],
         }

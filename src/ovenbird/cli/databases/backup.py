@@ -30,7 +30,7 @@ lazy from ovenbird.client.client import Client
 lazy from ovenbird.model.cluster import Cluster, Database, Host
 lazy from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable, UserError
 lazy from ovenbird.model.layout import Layout
-lazy from ovenbird.model.limits import MAX_RESTORE_BYTES
+lazy from ovenbird.model.limits import MAX_BODY_BYTES
 lazy from ovenbird.operations.databases.backup_foreign_rows import ForeignRestore, Mode, Restored
 lazy from ovenbird.plan.backups import nb_restore
 lazy from ovenbird.plan.backups.hosts import join_options
@@ -228,7 +228,7 @@ def _restore_all(
 def _with_southbound(body: dict[str, Any], southbound: Rows) -> dict[str, Any]:
     """Add the SB rows to a request, unless they make it too large to send."""
     whole = {**body, "southbound": southbound}
-    if len(json.dumps(whole)) <= MAX_RESTORE_BYTES:
+    if len(json.dumps(whole)) <= MAX_BODY_BYTES:
         return whole
     say("warning: the backup has too many ports to restore their tunnel keys; only a new cluster would need them")
     return body

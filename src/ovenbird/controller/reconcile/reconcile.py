@@ -47,7 +47,7 @@ from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS
-from ovenbird.plan.objects.rows import Plan
+from ovenbird.plan.objects.rows import Placement, Plan
 from ovenbird.process.background import CHANGING
 from ovenbird.process.forked import in_child
 from ovenbird.process.waiting import wait_event
@@ -59,6 +59,8 @@ RETRY_S = 0.5
 """Delay after a transient failure of an NB commit."""
 LARGE_BATCH = 1000
 """The number of objects whose plan takes about 0.1 s."""
+MAX_RESTARTS = 3
+"""A large batch that has been overtaken this often is planned at once, because every later change waits for it."""
 
 
 class _Plans(NamedTuple):
@@ -113,6 +115,7 @@ class Reconciler:
         self._checked_s = self._bfd_written_s = -math.inf
         self._work = Worklist()
         self._recheck = False
+        self._restarts = 0
         self._is_urgent = False
         """Whether routers are down until the priorities have reached SB. It outlasts a failed write."""
         self._epoch: int | None = None
@@ -271,6 +274,7 @@ class Reconciler:
         self._held_back = changed & later
         revision = None if self._held_back else self._store.revision
         self._work.place(later)
+        self._work.edit(taken.edited & later)
         is_moving = bool(moves) or self._is_urgent
         if (first := self._placement_alone(batch, is_moving=is_moving)) is not None:
             self._work.put_back(replace(batch, placed=frozenset()))
@@ -380,28 +384,33 @@ class Reconciler:
             planning.cancel()
             self._woken.set()  # for whatever has happened meanwhile
 
+    async def _plans_of_large(self, batch: Batch, *, may_fork: bool) -> _Plans:
+        planned, plans = self._scheduler.orders.placement, None
+        if may_fork and self._restarts < MAX_RESTARTS:
+            self._restarts += 1
+            try:
+                plans = await self._plans_from_child(batch)
+            except Unavailable, RuntimeError:  # a lack of memory or threads must not keep the change from NB
+                self._require_placement(planned)
+        self._restarts = 0
+        return plans or self._plans(batch)
+
+    def _require_placement(self, planned: Placement) -> None:
+        """Raise `_Overtaken` if the placement has changed. A new plan would move routers that wait for their turn."""
+        if planned != self._scheduler.orders.placement:
+            raise _Overtaken
+
     async def _realise(self, batch: Batch, revision: int | None, *, may_fork: bool) -> None:
         """Commit the changes that a batch needs, and record `revision` in NB unless it is None."""
         owners, planned = batch.owners, self._scheduler.orders.placement
-
-        def require_placement() -> None:
-            if planned != self._scheduler.orders.placement:  # a new plan would move routers that wait for their turn
-                raise _Overtaken
-
-        plans = None
-        if may_fork and len(owners) >= LARGE_BATCH:
-            try:
-                plans = await self._plans_from_child(batch)
-            except Unavailable:  # the host is short of memory, which must not keep the change from NB
-                require_placement()
-        if plans is None:
-            plans = self._plans(batch)
+        is_large = len(owners) >= LARGE_BATCH
+        plans = await self._plans_of_large(batch, may_fork=may_fork) if is_large else self._plans(batch)
         try:
             await self._commit(owners, plans.whole, revision, has_orders=planned == self._scheduler.orders.placement)
         except (TransactionError, SchemaError) as error:
             if is_transient(error):
                 raise
-            require_placement()
+            self._require_placement(planned)
             # NB rejects one of the objects. Bisect so that the others are committed, and record the revision last.
             for part in halves(owners):
                 await self._isolate(part)
@@ -474,7 +483,8 @@ class Reconciler:
         while True:
             await asyncio.sleep(self._audit_every_s)
             if self.has_taken_over and self._nb.synced:
-                self._work.suspect(await self._audit())
+                differences = await self._audit()  # the worklist may be replaced meanwhile
+                self._work.suspect(differences)
                 self._woken.set()
 
     async def audit(self) -> Plan:
