@@ -98,12 +98,14 @@ def test_malformed_json_is_a_client_error(tier, body, status, code):
     assert (got, answer["error"]["code"]) == (status, code)
 
 
-@pytest.mark.parametrize("item", ["name", {"kind": "Port", "name": "p"}], ids=["invalid", "too many"])
-def test_long_list_is_refused_with_one_problem(api, item):
+def test_long_list_is_refused_for_its_length_or_its_first_items(api):
     with pytest.raises(UserError) as refused:
-        api.post("/v1/delete", {"objects": [item] * (MAX_OBJECTS + 1 if isinstance(item, dict) else 100_000)})
+        api.post("/v1/delete", {"objects": [{"kind": "Port", "name": "p"}] * (MAX_OBJECTS + 1)})
     (problem,) = refused.value.problems
     assert "objects" in problem.message
+    with pytest.raises(UserError) as refused:
+        api.post("/v1/delete", {"objects": ["name"] * 100_000})
+    assert refused.value.evidence.startswith("100 problems")
 
 
 def test_backup_is_restored_although_it_is_larger_than_any_change(api):

@@ -2,7 +2,14 @@
 
 from typing import Annotated, Any, ClassVar, Literal, NotRequired, Self
 
-from pydantic import Field, SkipValidation, field_validator, model_validator
+from pydantic import (
+    Field,
+    SkipValidation,
+    ValidatorFunctionWrapHandler,
+    WrapValidator,
+    field_validator,
+    model_validator,
+)
 
 from ovenbird.api.gateways.schemas import GatewayPort
 from ovenbird.api.http.replies import Body, DryRun, Force, Query
@@ -96,9 +103,17 @@ class Guests(Reply):
 _EXAMPLE = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 Kind = Annotated[str, one_of(KINDS)]
 Rows = SkipValidation[list[dict[str, Any]]]
-_BOUNDED = Field(max_length=MAX_OBJECTS, fail_fast=True)
-"""Collecting an error for each item of a long list would stop the event loop."""
-"""Rows are checked as they are read."""
+_FIRST_ITEMS = 100
+
+
+def _first_items_first(items: Any, validate: ValidatorFunctionWrapHandler) -> Any:
+    """Refuse a long list for its first items, because collecting an error for each would stop the event loop."""
+    if isinstance(items, list) and len(items) > _FIRST_ITEMS:
+        validate(items[:_FIRST_ITEMS])
+    return validate(items)
+
+
+_BOUNDED, _EARLY = Field(max_length=MAX_OBJECTS), WrapValidator(_first_items_first)
 
 
 class File(Body):
@@ -112,7 +127,7 @@ class Apply(Body):
     """Manifests to apply in one transaction."""
 
     max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
-    documents: Annotated[list[File], _BOUNDED]
+    documents: Annotated[list[File], _BOUNDED, _EARLY]
     dry_run: DryRun = False
     force: Force = False
 
@@ -135,8 +150,8 @@ class Delete(Body):
     """The objects to delete: either by name, or those in manifests."""
 
     max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
-    objects: Annotated[list[Named], _BOUNDED] = Field(default_factory=list)
-    documents: Annotated[list[File], _BOUNDED] = Field(default_factory=list)
+    objects: Annotated[list[Named], _BOUNDED, _EARLY] = Field(default_factory=list)
+    documents: Annotated[list[File], _BOUNDED, _EARLY] = Field(default_factory=list)
     detach: bool = False
     """Detach the deleted ports in the same transaction. Otherwise, an attached port is refused with `attached`."""
     dry_run: DryRun = False
