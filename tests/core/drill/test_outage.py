@@ -4,9 +4,11 @@ import itertools
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.core import run_records
 
 from ovenbird_lab.drill.load.probe import checksum, echo_request, echo_request_6, parse_icmp, parse_reply
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Record, gaps, largest, loss
+from ovenbird_lab.drill.record.streams import outage_gap
 
 
 def record(arrivals_ms: list[float], sent_ms: list[float] | None = None) -> Record:
@@ -88,3 +90,8 @@ def test_echo_reply_is_matched_to_its_request(identifier, sequence):
     assert parse_icmp(reply, 129, identifier) == sequence
     assert parse_icmp(reply, 129, identifier ^ 1) is None
     assert parse_icmp(request, 129, identifier) is None
+
+
+def test_time_after_the_load_has_ended_is_no_outage():
+    run = run_records.record(run_records.stream("snat"), detect_limit_ms=10 * run_records.END_MS)
+    assert outage_gap(run.streams[0], run).ms < 50

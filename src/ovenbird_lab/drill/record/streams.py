@@ -14,7 +14,8 @@ def before_fault(stream: Record, record: RunRecord) -> list[Gap]:
 
 def outage_gap(stream: Record, record: RunRecord) -> Gap:
     """Return the largest gap from the fault until it was healed or could have been detected, whichever is later."""
-    return largest(stream, record.fault_ns, fault_over_ns(record))
+    # After a quick recovery, the load has ended by then. The time without any load is no gap.
+    return largest(stream, record.fault_ns, min(fault_over_ns(record), record.meta.ended_ns))
 
 
 def fault_over_ns(record: RunRecord) -> int:
