@@ -101,7 +101,7 @@ def declare(lab: Lab, site: Site, layout: Layout = DEDICATED) -> list[Stream]:
     api = Client(lab.central_sockets())
     body = {"documents": [{"file": "site", "text": site.manifest()}], "dry_run": False}
     api.post("/v1/apply", body, timeout_s=READY_S)
-    api.post("/v1/wait", {"timeout_s": READY_S}, timeout_s=2 * READY_S)
+    await_confirmed(lab)
     hosts, streams = {}, []
     for turn, router in enumerate(site.sampled):
         server, client = port_name(router, 0), port_name(router, 1)
@@ -116,6 +116,11 @@ def declare(lab: Lab, site: Site, layout: Layout = DEDICATED) -> list[Stream]:
         attach(api, port, host)
     wait_attached(api, list(hosts), READY_S)
     return streams
+
+
+def await_confirmed(lab: Lab) -> None:
+    """Wait until every chassis has confirmed the latest change."""
+    Client(lab.central_sockets()).post("/v1/wait", {"timeout_s": READY_S}, timeout_s=2 * READY_S)
 
 
 def _may_fail(layout: Layout) -> list[str]:

@@ -30,7 +30,7 @@ from typing import NamedTuple, TextIO
 
 from bench.changes_go_on import exit_on_sigterm
 from bench.command_cases import COMMANDS, MANIFEST
-from bench.failover import DEDICATED, READY_S, await_rest, cut_uplink, declare, gather_routers
+from bench.failover import DEDICATED, READY_S, await_confirmed, await_rest, cut_uplink, declare, gather_routers
 from bench.host_costs import process_counters
 from bench.line import Goal, print_line
 from bench.route_cases import Case, cases
@@ -130,7 +130,7 @@ def _load(lab: Lab, case: Case, count: int, declared: int) -> tuple[list[str], f
 
 
 def _await_realised(lab: Lab) -> None:
-    Client(lab.central_sockets()).post("/v1/wait", {"timeout_s": READY_S}, timeout_s=2 * READY_S)
+    await_confirmed(lab)
     await_rest(lab)
 
 

@@ -103,6 +103,7 @@ class Guests(Reply):
 _EXAMPLE = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 Kind = Annotated[str, one_of(KINDS)]
 Rows = SkipValidation[list[dict[str, Any]]]
+"""Rows are checked as they are read."""
 _FIRST_ITEMS = 100
 
 

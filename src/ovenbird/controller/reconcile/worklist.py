@@ -48,9 +48,6 @@ class Worklist:
         self._edited: set[Key] = set()
         self._suspects: set[Key] = set()
 
-    def __bool__(self) -> bool:
-        return bool(self._before or self._again or self.placed or self._edited or self._suspects)
-
     @property
     def changes(self) -> int:
         """The number of changed objects whose dependents have not been found yet."""
