@@ -167,9 +167,7 @@ def gather_routers(lab: Lab, layout: Layout = DEDICATED) -> str:
 def await_rest(lab: Lab) -> None:
     """Wait until OVN's daemons and databases together use less than a fifth of a core."""
     daemons = [each for node in lab.nodes.values() for each in node.pids().items()]
-    pids = [
-        process.pid for name, process in daemons if name in ("ovn-controller", "ovn-northd", "ovnnb_db", "ovnsb_db")
-    ]
+    pids = [process.pid for name, process in daemons if name not in ("agent", "ovs-vswitchd")]
     readings = []
 
     def is_at_rest() -> bool:

@@ -7,12 +7,13 @@ from collections.abc import Callable, Coroutine
 
 
 class SharedRuns[T]:
-    """A run begins when the previous one has ended, or after `max_delay_s` if that one is slow."""
+    """A run begins when the previous one has ended, or after `max_delay_s`. At most two runs overlap."""
 
     def __init__(self, compute: Callable[[], Coroutine[None, None, T]], *, max_delay_s: float | None = None) -> None:
         self._compute = compute
         self._max_delay_s = max_delay_s
         self._latest: asyncio.Task[T] | None = None
+        self._slots = asyncio.Semaphore(2)
         self._has_begun = True
         self._ended_s = -math.inf
         """When the latest run succeeded. It is infinite while that one runs."""
@@ -38,9 +39,13 @@ class SharedRuns[T]:
         try:
             if previous is not None and not previous.done():
                 await asyncio.wait([previous], timeout=self._max_delay_s)
+            await self._slots.acquire()
         finally:
             self._has_begun = True
-        return await self._compute()
+        try:
+            return await self._compute()
+        finally:
+            self._slots.release()
 
     def _note_end(self, run: asyncio.Task[T]) -> None:
         has_failed = run.cancelled() or run.exception() is not None  # it may fail after all its callers have given up

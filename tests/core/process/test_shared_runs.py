@@ -39,6 +39,22 @@ async def test_run_that_hangs_delays_the_next_one_only_briefly():
     assert await first == 1
 
 
+async def test_callers_of_a_slow_function_do_not_start_ever_more_runs():
+    may_end, runs = asyncio.Event(), []
+
+    async def work():
+        runs.append(None)
+        await may_end.wait()
+
+    shared = SharedRuns(work, max_delay_s=0)
+    for _ in range(20):
+        await asyncio.wait([latest := shared.request()], timeout=0.001)
+    assert len(runs) == 2
+    may_end.set()
+    await latest
+    assert len(runs) == 3
+
+
 async def test_caller_that_is_cancelled_takes_nothing_from_the_others():
     work = Work()
     shared = SharedRuns(work, max_delay_s=600)

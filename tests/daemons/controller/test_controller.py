@@ -9,7 +9,7 @@ from tests.controller_bench import Databases, documents, network, port
 from tests.waiting import eventually
 
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, PROBLEM_CLEARED, TASK_FAILED
-from ovenbird.controller.reconcile import reconcile
+from ovenbird.controller.reconcile import planner
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.store import BULK_OPERATIONS
@@ -157,7 +157,7 @@ async def test_name_conflict_affects_only_that_object(dbs: Databases, service: C
 async def test_object_rejected_by_nb_does_not_block_the_others(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    compile_object = reconcile.compile_object
+    compile_object = planner.compile_object
 
     def spoil(key: Key, *rest: Any) -> Any:
         rows = compile_object(key, *rest)
@@ -165,7 +165,7 @@ async def test_object_rejected_by_nb_does_not_block_the_others(
             return tuple(replace(row, columns={**row.columns, "tag": 99999}) for row in rows)
         return rows
 
-    monkeypatch.setattr(reconcile, "compile_object", spoil)
+    monkeypatch.setattr(planner, "compile_object", spoil)
     await service.store.apply(documents(BLUE, *(port(f"vm{n}", "blue") for n in range(8))))
     await in_nb(service)
     assert await dbs.workload_ports() == [f"vm{n}" for n in (0, 1, 2, 4, 5, 6, 7)]

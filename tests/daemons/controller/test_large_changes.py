@@ -16,8 +16,9 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.controller.events import DRIFT_REPAIRED
 from ovenbird.controller.gateways.operations import GatewayOperations
-from ovenbird.controller.reconcile import reconcile
+from ovenbird.controller.reconcile import new_ports, planner, reconcile
 from ovenbird.model.cluster import Database
+from ovenbird.plan.objects.rows import row_uuid
 
 pytestmark = [pytest.mark.daemons, pytest.mark.databases(size=1, only=tuple(Database))]
 
@@ -49,7 +50,7 @@ class Planners:
 
 @pytest.fixture
 def planners(monkeypatch, tmp_path):
-    found, parent, compile_object = Planners(tmp_path), os.getpid(), reconcile.compile_object
+    found, parent, compile_object = Planners(tmp_path), os.getpid(), planner.compile_object
 
     def held(key, *rest):
         if os.getpid() != parent and key.name == f"vm{PORTS - 1}":
@@ -57,7 +58,7 @@ def planners(monkeypatch, tmp_path):
         return compile_object(key, *rest)
 
     monkeypatch.setattr(reconcile, "LARGE_BATCH", PORTS)
-    monkeypatch.setattr(reconcile, "compile_object", held)
+    monkeypatch.setattr(planner, "compile_object", held)
     yield found
     found.release()
 
@@ -156,3 +157,23 @@ async def test_large_change_reaches_nb_although_no_process_can_be_started(dbs, s
     monkeypatch.setattr(os, "fork", refuse)
     await service.store.apply(LARGE)
     await require_whole_change(dbs, service)
+
+
+async def test_new_ports_are_written_in_parts_and_each_with_its_security_groups(dbs, service, chassis, monkeypatch):
+    monkeypatch.setattr(new_ports, "PART", PORTS // 3)
+    await begin_nb(service)
+    await chassis.report("g1", "g2", fitness=uplink("ok"))
+    await declare(service, r1="{failback: manual}")
+    seen, uuids = set(), {row_uuid("Logical_Switch_Port", f"vm{n}") for n in range(PORTS)}
+
+    def note(_):
+        ports = set(service.nb.index.rows("Logical_Switch_Port")) & uuids
+        guarded = {uuid for uuid in ports if any(service.nb.index.lists(uuid))}
+        seen.add((len(ports), ports <= guarded, service.nb.last_control.revision > before))
+
+    before = service.store.revision
+    service.nb.subscribe(note)
+    guarded = (f"{{kind: Port, name: vm{n}, spec: {{network: blue, security_groups: [web]}}}}" for n in range(PORTS))
+    await service.store.apply(documents(network("blue", "10.0.0.0/24"), "{kind: SecurityGroup, name: web}", *guarded))
+    await require_whole_change(dbs, service)
+    assert seen == {(0, True, False), (10, True, False), (20, True, False), (30, True, True)}

@@ -2,8 +2,6 @@
 
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
-from weakref import WeakValueDictionary
 
 from starlette.requests import Request
 
@@ -22,7 +20,6 @@ from ovenbird.model.objects.kinds import KINDS
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.objects.change import Change
 from ovenbird.process.background import READING, lane_of_change
-from ovenbird.process.shared_runs import SharedRuns
 
 READY_S = 4.0
 READ_S = 20.0
@@ -37,8 +34,6 @@ class History:
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._store = service.store
-        self._shown = WeakValueDictionary[int, SharedRuns[JsonResponse[RevisionChanges]]]()
-        """The revisions that are being read. Their changes never change, so later readers can join."""
 
     async def changes(self, request: Request, query: OneRevision) -> JsonResponse[RevisionChanges]:
         """Return the changes that a revision made, with old and new values.
@@ -49,10 +44,7 @@ class History:
         await self._catch_up(query.revision)
         if not query.revision:
             return JsonResponse({"revision": 0, "changes": []})
-        runs = self._shown.setdefault(query.revision, SharedRuns(partial(self._changes_of, query.revision)))
-        return await runs.recent_result(0)
-
-    async def _changes_of(self, revision: int) -> JsonResponse[RevisionChanges]:
+        revision = query.revision
         objects = {kind: dict(self._store.inventory.of_kind(kind)) for kind in KINDS}
         since = await self._read(revision - 1, f"cannot show the changes of revision {revision}")
 

@@ -15,6 +15,8 @@ from ovenbird.process.waiting import wait_event
 PROBE_S = 0.2
 SILENT_PROBES = 3
 """A host is silent if it answers none of these. Their intervals add up to the default detection time of BFD."""
+PROBES_PER_TIMER = 10
+"""With a short election timer, the intervals are shorter, or the timer would expire almost as soon."""
 
 
 async def examine_leader(
@@ -28,7 +30,7 @@ async def examine_leader(
         began_s, established = time.monotonic(), connections_to(parse_remote(before.leader_address).host)
         for connection in established:
             connection.send_echo()
-        is_open = await _probe_repeatedly(before.leader_address)
+        is_open = await _probe_repeatedly(before)
         after = await status()  # the log may have grown meanwhile
         if is_open is None and any(each.unacknowledged_s < time.monotonic() - began_s for each in established):
             is_open = True
@@ -56,13 +58,14 @@ async def accepts_connections(raft_address: str) -> bool:
     return False
 
 
-async def _probe_repeatedly(raft_address: str) -> bool | None:
-    """Return whether a member's port is open, or None if its host is silent. A late reply counts too.
+async def _probe_repeatedly(status: RaftStatus) -> bool | None:
+    """Return whether the leader's port is open, or None if its host is silent. A late reply counts too.
 
     The kernel ignores the probes of a port whose queue is full, so a reply from that of another database shows that the
     server is only busy.
     """
-    remote, replies = parse_remote(raft_address), dict[int, bool]()
+    remote, replies = parse_remote(status.leader_address), dict[int, bool]()
+    interval_s = min(PROBE_S, status.election_timer_ms / 1000 / PROBES_PER_TIMER)
     has_replied = asyncio.Event()
 
     async def probe(port: int) -> None:
@@ -74,7 +77,7 @@ async def _probe_repeatedly(raft_address: str) -> bool | None:
     try:
         for _ in range(SILENT_PROBES):
             probes += [asyncio.create_task(probe(port)) for port in ports]
-            if await wait_event(has_replied, PROBE_S):
+            if await wait_event(has_replied, interval_s):
                 break
             ports |= {database.raft_port for database in Database}
     finally:

@@ -4,21 +4,17 @@ Changes to declared objects, hosts and NB are collected while the previous commi
 the affected objects, compares them with NB, and commits the difference in one fenced transaction, so the work is
 proportional to the change. A slow background audit compares everything in slices, and any drift that it finds is an
 event. A large batch is planned by a child process, and a failover is written ahead of it (ADR 0069).
-
-The reconciler must write NB only through `Leadership.commit`, and must never let one object block others.
 """
 
 import asyncio
 import math
 import time
-from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple
 
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
-from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.placement import GatewayPlacement, add_edits, placement_in_nb
+from ovenbird.controller.events import DRIFT_REPAIRED, NB_UNREACHABLE, Events
+from ovenbird.controller.gateways.placement import GatewayPlacement, placement_in_nb
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.replication import ConnectionCopy
 from ovenbird.controller.gateways.sb_priorities import copy_priorities
@@ -27,25 +23,22 @@ from ovenbird.controller.ovn.nb_watch import NbChange, NbWatch
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
 from ovenbird.controller.reconcile.load_balancers import Holders
 from ovenbird.controller.reconcile.migration import Arrivals
+from ovenbird.controller.reconcile.nb_writer import NbWriter, Overtaken
+from ovenbird.controller.reconcile.new_ports import NewPorts
+from ovenbird.controller.reconcile.planner import Planner, Plans
 from ovenbird.controller.reconcile.realisation import Realisation
-from ovenbird.controller.reconcile.steps import add_steps, current_bfd, missing_options, write_options
 from ovenbird.controller.reconcile.unreachable_targets import UnreachableTargets
-from ovenbird.controller.reconcile.worklist import Batch, Worklist, halves
-from ovenbird.controller.store.fence import is_transient
-from ovenbird.controller.store.problems import ObjectProblem, Problems
+from ovenbird.controller.reconcile.worklist import Batch, Worklist
 from ovenbird.controller.store.state import StateChange
 from ovenbird.controller.store.store import Store
-from ovenbird.model.cluster import Bfd
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.objects.kinds import Cluster as Settings
 from ovenbird.model.objects.kinds import Key
-from ovenbird.ovsdb import Client, NotConnected, OvsdbError, SchemaError, Transaction, TransactionError
-from ovenbird.plan.gateways.bfd_timers import STEP_S, bfd_timers, step_towards
+from ovenbird.ovsdb import Client, OvsdbError
 from ovenbird.plan.gateways.health.partition import PairFault
 from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
-from ovenbird.plan.northbound.compile import CompileContext, compile_object
-from ovenbird.plan.northbound.diff import diff
+from ovenbird.plan.northbound.compile import CompileContext
 from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS
 from ovenbird.plan.objects.rows import Placement, Plan
 from ovenbird.process.background import CHANGING
@@ -61,19 +54,6 @@ LARGE_BATCH = 1000
 """The number of objects whose plan takes about 0.1 s."""
 MAX_RESTARTS = 3
 """A large batch that has been overtaken this often is planned at once, because every later change waits for it."""
-
-
-class _Plans(NamedTuple):
-    """The changes that a batch needs."""
-
-    whole: Plan
-    repairs: Plan
-    """The part that is drift."""
-    repaired: Sequence[Key]
-
-
-class _Overtaken(Exception):
-    """Something more important has happened while a batch was planned."""
 
 
 class Reconciler:
@@ -94,7 +74,6 @@ class Reconciler:
         unreachable: UnreachableTargets,
         audit_every_s: float = AUDIT_EVERY_S,
     ) -> None:
-        self.problems = Problems(events)
         self.drift_repaired = 0
         """Number of objects whose rows were repaired since this process started."""
         self._store = store
@@ -112,8 +91,12 @@ class Reconciler:
         self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised, self.recheck_gateways)
         self._connection_copy = ConnectionCopy(store, leadership, gateways, events)
         self._scheduler = GatewayPlacement(store, gateways, events, realisation.prompt, self._planned_move)
-        self._checked_s = self._bfd_written_s = -math.inf
+        self._planner = Planner(store, nb, self._context, leadership.watchdog.mark)
+        self._writer = NbWriter(self._planner, leadership, self._scheduler, gateways, events)
+        self.problems = self._writer.problems
+        self._checked_s = -math.inf
         self._work = Worklist()
+        self._new_ports = NewPorts()
         self._recheck = False
         self._restarts = 0
         self._is_urgent = False
@@ -126,13 +109,6 @@ class Reconciler:
         store.subscribe(self._on_store)
         nb.subscribe(self._on_nb)
         leadership.on_change(self._woken.set)
-
-    def _bfd(self) -> Bfd:
-        wanted = bfd_timers(self._store.cluster, self._gateways.cpu_pressure(), time.time())
-        if (current := current_bfd(self._nb.replica)) is None:
-            return wanted
-        is_early = wanted.detect_ms > current.detect_ms and time.monotonic() - self._bfd_written_s < STEP_S
-        return current if is_early else step_towards(wanted, current)
 
     # Collecting changes.
 
@@ -193,7 +169,7 @@ class Reconciler:
                 except LeadershipLost:
                     self._step_down()
                     self.problems.forget()
-                except _Overtaken:
+                except Overtaken:
                     self._woken.set()
                 except OvsdbError as error:
                     # The outcome is unknown or NB is unreachable. The next iteration works from NB's actual content.
@@ -268,26 +244,29 @@ class Reconciler:
         is_next_due = scheduler.orders.waiting and self._planned_move.can_begin()
         moves = scheduler.begin_moves(held) if is_next_due else ()
         later = scheduler.waiting_routers()
+        is_moving = bool(moves) or self._is_urgent
         taken = self._work.take(self._store.inventory)
         batch = taken.without(later)
+        if scheduler.orders.placement.routers or self._new_ports:  # otherwise no failover can wait for NB
+            batch = self._new_ports.limit(batch, self._planner.is_new, is_moving=is_moving)
         changed = self._held_back | taken.changed
         self._held_back = changed & later
-        revision = None if self._held_back else self._store.revision
+        revision = None if self._held_back or self._new_ports else self._store.revision
         self._work.place(later)
         self._work.edit(taken.edited & later)
-        is_moving = bool(moves) or self._is_urgent
+        if self._new_ports:
+            self._woken.set()
         if (first := self._placement_alone(batch, is_moving=is_moving)) is not None:
             self._work.put_back(replace(batch, placed=frozenset()))
             self._woken.set()
             self._held_back, batch, revision = changed, first, None
 
-        is_due = batch.owners or scheduler.pending_edits() or missing_options(self._nb.replica, self._bfd())
-        if not is_due and revision == self._leadership.committed_revision:
+        if not (batch.owners or moves or self._writer.is_due(revision)):
             return
         try:
             async with self._planned_move.during(moves):
                 await self._realise(batch, revision, may_fork=not is_moving)
-        except OvsdbError, _Overtaken:
+        except OvsdbError, Overtaken:
             self._work.put_back(batch)
             self._held_back = changed
             raise
@@ -296,16 +275,12 @@ class Reconciler:
         """Return the part of a large batch that moves routers, if it is to be written first."""
         if len(batch.owners) < LARGE_BATCH:
             return None
-        moved = frozenset(filter(self._is_established, batch.placed))
+        moved = frozenset(filter(self._planner.is_established, batch.placed))
         # An edited router needs the rows of its dependents, such as the policy that protects its security groups.
         if not (moved or is_moving) or moved & batch.edited:
             return None
         owners = moved | (batch.placed & {EARLIER_ORDERS, BFD_WATCH})
         return Batch(owners, frozenset(), placed=owners)
-
-    def _is_established(self, key: Key) -> bool:
-        """Return whether an object is both declared and in NB."""
-        return self._store.inventory.get(key) is not None and any(self._nb.index.rows_of(key))
 
     def _step_down(self) -> None:
         self._epoch = None
@@ -316,6 +291,7 @@ class Reconciler:
         """Find the work that the previous leader left undone. Nothing is written to NB before that."""
         epoch = self._leadership.epoch
         self._work.clear()
+        self._new_ports = NewPorts()
         self._epoch = epoch
         self._scheduler.take_over(self._nb.index)
         self._work.place(self._decide_placement())
@@ -347,26 +323,9 @@ class Reconciler:
             manages_foreign_routers=self._store.cluster.manage_foreign_routers,
         )
 
-    def _plan(self, owners: Collection[Key]) -> Plan:
-        self._leadership.watchdog.mark()
-        context, inventory = self._context(), self._store.inventory
-        desired = {key: compile_object(key, inventory, context) for key in owners}
-        return diff(owners, desired, self._nb.index)
-
-    def _plan_to_write(self, owners: Collection[Key]) -> Plan:
-        if not (self._store.synced and self._nb.synced):
-            # A replica lost sync during this iteration. Unknown objects must not be treated as deleted.
-            raise NotConnected("the replica of the desired state or of NB is not in sync")
-        return self._plan(owners)
-
-    def _plans(self, batch: Batch) -> _Plans:
-        whole = self._plan_to_write(batch.owners)
-        repairs = self._plan(batch.suspects) if whole and batch.suspects else Plan()
-        return _Plans(whole, repairs, [key for key in sorted(batch.suspects) if self._plan((key,))] if repairs else [])
-
-    async def _plans_from_child(self, batch: Batch) -> _Plans:
-        """Go on deciding the placement while a child process plans. Raises `_Overtaken` if a router must change."""
-        planning = asyncio.create_task(in_child(partial(self._plans, batch)), eager_start=True)
+    async def _plans_from_child(self, batch: Batch) -> Plans:
+        """Go on deciding the placement while a child process plans. Raises `Overtaken` if a router must change."""
+        planning = asyncio.create_task(in_child(partial(self._planner.plans, batch)), eager_start=True)
         planning.add_done_callback(lambda _: self._woken.set())
         try:
             while not planning.done():
@@ -374,108 +333,37 @@ class Reconciler:
                 self._woken.clear()
                 self._leadership.watchdog.mark()
                 if not self.has_taken_over or self._store.paused:
-                    raise _Overtaken
+                    raise Overtaken
                 self._place()
                 due = self._work.placed - self._scheduler.waiting_routers()
-                if self._is_urgent or any(map(self._is_established, due)):
-                    raise _Overtaken
+                if self._is_urgent or any(map(self._planner.is_established, due)):
+                    raise Overtaken
             return planning.result()
         finally:
             planning.cancel()
             self._woken.set()  # for whatever has happened meanwhile
 
-    async def _plans_of_large(self, batch: Batch, *, may_fork: bool) -> _Plans:
-        planned, plans = self._scheduler.orders.placement, None
+    async def _plans(self, batch: Batch, planned: Placement, *, may_fork: bool) -> Plans:
+        if len(batch.owners) < LARGE_BATCH:
+            return self._planner.plans(batch)
+        plans = None
         if may_fork and self._restarts < MAX_RESTARTS:
             self._restarts += 1
             try:
                 plans = await self._plans_from_child(batch)
             except Unavailable, RuntimeError:  # a lack of memory or threads must not keep the change from NB
-                self._require_placement(planned)
+                self._writer.require_placement(planned)
         self._restarts = 0
-        return plans or self._plans(batch)
-
-    def _require_placement(self, planned: Placement) -> None:
-        """Raise `_Overtaken` if the placement has changed. A new plan would move routers that wait for their turn."""
-        if planned != self._scheduler.orders.placement:
-            raise _Overtaken
+        return plans or self._planner.plans(batch)
 
     async def _realise(self, batch: Batch, revision: int | None, *, may_fork: bool) -> None:
         """Commit the changes that a batch needs, and record `revision` in NB unless it is None."""
-        owners, planned = batch.owners, self._scheduler.orders.placement
-        is_large = len(owners) >= LARGE_BATCH
-        plans = await self._plans_of_large(batch, may_fork=may_fork) if is_large else self._plans(batch)
-        try:
-            await self._commit(owners, plans.whole, revision, has_orders=planned == self._scheduler.orders.placement)
-        except (TransactionError, SchemaError) as error:
-            if is_transient(error):
-                raise
-            self._require_placement(planned)
-            # NB rejects one of the objects. Bisect so that the others are committed, and record the revision last.
-            for part in halves(owners):
-                await self._isolate(part)
-            await self._leadership.commit("revision", revision=revision)
+        planned = self._scheduler.orders.placement
+        plans = await self._plans(batch, planned, may_fork=may_fork)
+        await self._writer.write(batch.owners, plans.whole, planned, revision)
         if plans.repairs:
-            self._report(plans.repairs, plans.repaired)
-
-    async def _isolate(self, owners: Collection[Key]) -> None:
-        await self._nb.settle(self._leadership.confirmed)
-        try:
-            await self._commit(owners, self._plan_to_write(owners), None, has_orders=True)
-        except (TransactionError, SchemaError) as error:
-            if is_transient(error):
-                raise
-            if len(owners) > 1:
-                for part in halves(owners):
-                    await self._isolate(part)
-            else:
-                problem = ObjectProblem("refused", str(error))
-                self.problems.record(owners, {key: (problem,) for key in owners}, time.monotonic())
-
-    async def _commit(self, owners: Collection[Key], plan: Plan, revision: int | None, *, has_orders: bool) -> None:
-        """Write a plan if anything is due. Without `has_orders`, it was made before the latest placement."""
-        due = missing_options(self._nb.replica, self._bfd())
-        is_new_revision = revision not in (None, self._leadership.committed_revision)
-        if plan or due or is_new_revision or self._scheduler.pending_edits():
-            await self._write(plan, due, revision, has_orders=has_orders)
-        self._record_problems(owners, plan)
-
-    async def _write(
-        self, plan: Plan, options: dict[str, dict[str, str]], revision: int | None, *, has_orders: bool
-    ) -> None:
-        edits = self._scheduler.pending_edits() if has_orders else ()
-
-        def fill(txn: Transaction) -> None:
-            add_steps(txn, plan.steps)
-            add_edits(txn, edits)
-            write_options(txn, options)
-            if has_orders and self._scheduler.orders.is_unwritten:
-                txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=())
-
-        started_s = time.monotonic()
-        comment = f"{self._leadership.name} epoch {self._leadership.epoch} revision {revision}"
-        await self._leadership.commit(comment, fill, rows=len(plan.steps) + len(edits), revision=revision)
-        if has_orders:
-            self._scheduler.note_written(edits)
-        if options:
-            self._bfd_written_s = time.monotonic()
-        self._leadership.watchdog.mark()
-        took_ms = round(1000 * (time.monotonic() - started_s))
-        self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps) + len(edits), took_ms=took_ms)
-
-    def _record_problems(self, owners: Collection[Key], plan: Plan) -> None:
-        by_owner: dict[Key, tuple[ObjectProblem, ...]] = {}
-        for conflict in plan.conflicts:
-            problem = ObjectProblem(conflict.kind.value, conflict.detail)
-            by_owner[conflict.owner] = (*by_owner.get(conflict.owner, ()), problem)
-        for key, problems in self._scheduler.troubles.items():
-            if key in owners:
-                by_owner[key] = (*by_owner.get(key, ()), *problems)
-        self.problems.record(owners, by_owner, time.monotonic())
-
-    def _report(self, repairs: Plan, repaired: Sequence[Key]) -> None:
-        self.drift_repaired += len(repaired)
-        self._events.emit(DRIFT_REPAIRED, **drift(repairs, repaired))
+            self.drift_repaired += len(plans.repaired)
+            self._events.emit(DRIFT_REPAIRED, **drift(plans.repairs, plans.repaired))
 
     # Auditing.
 
@@ -495,13 +383,8 @@ class Reconciler:
         if not (self.has_taken_over and self._nb.synced and self._store.synced):
             raise LeadershipLost("not the active controller, or not in sync")
         await self._nb.settle(self._leadership.confirmed)
-        return await whole_plan(self._everything(), self._plan)
+        return await whole_plan(self._planner.everything(), self._planner.plan)
 
     async def _audit(self) -> set[Key]:
         """Return the objects whose NB rows may differ from the desired state."""
-        return await differing(self._everything(), self._plan)
-
-    def _everything(self) -> set[Key]:
-        """Return all objects that are declared or have rows in NB."""
-        declared = (each.key for each in self._store.inventory)
-        return {BFD_WATCH, EARLIER_ORDERS, *declared, *self._nb.index.owners()}
+        return await differing(self._planner.everything(), self._planner.plan)
