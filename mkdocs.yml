@@ -57,7 +57,8 @@ nav:
       - IPv6: how-to/ipv6.md
       - VLAN networks and MTU: how-to/vlan-mtu.md
       - BGP: how-to/bgp.md
-      - VMs and containers: how-to/workloads.md
+      - Podman and Docker: how-to/containers.md
+      - Virtual machines and system containers: how-to/workloads.md
   - Operations:
       - Change the configuration: how-to/change-configuration.md
       - Undo a change: how-to/rollback.md

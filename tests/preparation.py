@@ -8,7 +8,14 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from tests.cache import CHECKOUT
-from tests.hosts import containers_support, fencing_packages_support, foreign_routers, guests_support, ipsec_support
+from tests.hosts import (
+    containers_support,
+    engines_support,
+    fencing_packages_support,
+    foreign_routers,
+    guests_support,
+    ipsec_support,
+)
 from tests.hosts.checkout import root_with_tools, wheels
 from tests.hosts.debs import SUFFIXES, build, of_commit
 from tests.hosts.host_network_firewall_support import PACEMAKER, SSH_ON_ETH0
@@ -49,6 +56,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "containers": lambda _: _host("trixie", *containers_support.PACKAGES),
     "conversion failover_times manual pacemaker production_layout": lambda _: _pair("bookworm"),
     "debian13": lambda _: root_with_tools("trixie"),
+    "engines": lambda _: _host("trixie", *engines_support.PACKAGES),
     "fencing two_hosts two_hosts_traffic": _pair,
     "two_hosts_upgrade": lambda release: (_pair(release), of_commit(LAST_RELEASE, release)),
     "fencing_packages": lambda _: fencing_packages_support.root(),

@@ -92,7 +92,7 @@ _FEATURES = _files(
     " networks/external_networks networks/fragments networks/ipv6 networks/outgoing_nat networks/path_mtu"
     " networks/routed_prefixes status/connectivity status/trace workloads/conntrack workloads/guests"
     " workloads/load_balancer_targets workloads/migration workloads/ports workloads/qos workloads/rule_protocols"
-    " workloads/implicit_rules workloads/security_groups workloads/virtual_ips",
+    " workloads/connect networks/layouts workloads/implicit_rules workloads/security_groups workloads/virtual_ips",
 )
 _CLUSTER = _files(
     "lab/cluster",
@@ -277,6 +277,7 @@ OTHERS = (
     replace(_hosts("failover-times", "failover_times", "without_witness", "planned_move"), is_quiet=True),
     replace(_hosts("takeover-times", "failover_times", "with_a_witness", "with_fencing"), is_quiet=True),
     _hosts("guests", "containers guests"),
+    *(_hosts(engine, "engines", f"[{engine}") for engine in ("podman", "docker")),
     _hosts("adopt", "adoption", "built_by_hand", "loses_power", "keeps_traffic", "rollback_returns"),
     _hosts("adopt-killed", "adoption", "killed_at_any_step", "claims_no_router"),
     _hosts("neutron", "neutron"),
@@ -292,6 +293,7 @@ OTHERS = (
     _kernel("forwarding", _FORWARDING, "[cut", "[flows", "[uplink]", "[underlay", "yields"),
     replace(_kernel("bgp", _GUARANTEES, "[bgp-dedicated"), excluded=(_TIMED_BOOT,)),
     *(_kernel(f"ordinary-{placement}", _ORDINARY, f"[bgp-{placement}-") for placement in ordinary.PLACEMENTS),
+    _kernel("containers", _files("lab/cluster", "workloads/connect networks/layouts")),
     _kernel("limits", _EXHAUSTION, "untouched", "limit"),
     _kernel("neighbors", _files("lab/cluster", "gateways/traffic_without_sb"), "neighbors"),
     _kernel(

@@ -85,6 +85,8 @@ class Machine:
         """
         self.name = name
         self.address = f"{UNDERLAY}.{number}"
+        self.runs_containers = False
+        """Whether it may make the system calls that container engines need."""
         self._number = number
         self._layers = f"{layer_with(installed, root)}:{root}" if installed else str(root)
         self._directory = directory
@@ -148,6 +150,8 @@ class Machine:
         self._cgroups = [tree / namespace for tree in _CGROUPS if (tree / "cgroup.procs").exists()]
         enter = ["sh", "-c", _ENTER, "sh", " ".join(map(str, self._cgroups))]
         start = ["sh", "-c", MOUNT_OVERLAY, "sh", self._layers, str(self._directory)]
+        if self.runs_containers:
+            options += ["--system-call-filter=add_key keyctl bpf"]
         if runs_labs:  # labs cannot run on an overlay
             labs = self._directory / "labs"
             labs.mkdir(exist_ok=True)

@@ -75,13 +75,14 @@ class Site:
     def __getitem__(self, name: str) -> Machine:
         return self.machines[name]
 
-    def boot_new(self, *names: str, root: Path, masked: tuple[str, ...] = ()) -> None:
+    def boot_new(self, *names: str, root: Path, masked: tuple[str, ...] = (), runs_containers: bool = False) -> None:
         """Boot fresh systems that have the package file in root's home directory. `masked` services do not start."""
         for name in names:
             machine = self.machines[name] = Machine(name, NUMBERS[name], root, self._disks / name, self._wires)
             shutil.copy(self._package, machine.place(f"/root/{self._package.name}"))
             for service in masked:
                 machine.place(f"/etc/systemd/system/{service}.service").symlink_to("/dev/null")
+            machine.runs_containers = runs_containers
             machine.power_on()
         for name in names:
             self[name].await_up()

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from ovenbird.api.http.calls import Call
     from ovenbird.api.monitoring.monitors import Monitors
     from ovenbird.controller.service import ControllerService
+    from ovenbird.host.workloads.containers.connector import Connector
 
 SOCKET_MODE = 0o660
 BACKLOG = 128
@@ -71,6 +72,23 @@ async def serve(
     finally:
         listener.close()
         remove(socket_path)
+
+
+async def serve_containers(connector: Connector, layout: Layout) -> None:
+    """Serve the containers' socket until canceled. The web modules are loaded only when the first client connects."""
+    with listen(layout.containers_socket) as listener:
+        loop, has_client = asyncio.get_running_loop(), asyncio.Event()
+        try:
+            loop.add_reader(listener, has_client.set)
+            await has_client.wait()
+            loop.remove_reader(listener)
+            module = await import_web_module("ovenbird.api.containers.app")
+            uvicorn = await asyncio.to_thread(importlib.import_module, "uvicorn")
+            await _run(uvicorn, module.containers_app(connector, layout), listener)
+        finally:
+            if not has_client.is_set():
+                loop.remove_reader(listener)
+            remove(layout.containers_socket)
 
 
 async def serve_network(service: ControllerService, host: Host, layout: Layout, calls: Sequence[Call]) -> None:

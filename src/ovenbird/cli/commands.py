@@ -107,6 +107,8 @@ LOCAL_ONLY = frozenset(
         "host uninstall",
         "host witness",
         "init",
+        "port connect",
+        "port disconnect",
         "join",
         "lab",
     }

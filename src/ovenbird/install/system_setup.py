@@ -19,6 +19,7 @@ from pathlib import Path
 from ovenbird.install import programs
 from ovenbird.install.programs import is_installed
 from ovenbird.model.errors import Problem, Refused, Unavailable, preflight_error
+from ovenbird.model.layout import Layout
 from ovenbird.model.problems import first_few
 from ovenbird.process.atomic_file import EXECUTABLE, PUBLIC, write_atomically
 from ovenbird.process.daemons.unit import unit_of
@@ -57,7 +58,8 @@ OCF_AGENT = Path("/usr/lib/ocf/resource.d/ovenbird/databases")
 AGENT = "ovenbird.service"
 START_SWITCH = "ovenbird-switch.conf"
 _LEFT_ALONE, _WAIT_FOR_PEER = "ovenbird.conf", "ovenbird-peer.conf"
-_GENERATORS = "system-generators"
+_WAIT_FOR_DRIVER = "ovenbird-driver.conf"
+_GENERATORS, _NETAVARK = "system-generators", "netavark"
 _SYSTEMD = Path("/run/systemd/system")
 _STEP_S = 120
 _SCRIPT_S = 400
@@ -93,6 +95,9 @@ class MissingSetup:
             f"write to {WHEEL_HOME}/bin:": [path.name for path in self.files if path.is_relative_to(WHEEL_HOME)],
             "start Open vSwitch with": [path.parent.stem for path in drop_ins if path.name == START_SWITCH],
             "at boot, wait for BFD before": [path.parent.stem for path in drop_ins if path.name == _WAIT_FOR_PEER],
+            "if it has Ovenbird's networks, wait for the agent before": [
+                path.parent.stem for path in drop_ins if path.name == _WAIT_FOR_DRIVER
+            ],
             "enable at boot:": self.units,
         }
         return [f"{what} {', '.join(names)}" for what, names in steps.items() if names]
@@ -181,6 +186,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
     found |= {units / path.name: path for path in sorted([*source.glob("*.service"), *source.glob("*.slice")])}
     found[units / "incus.service.d" / _WAIT_FOR_PEER] = source / "incus.conf"
+    found[units / "docker.service.d" / _WAIT_FOR_DRIVER] = source / "docker.conf"
     texts = {path: _relocated(origin.read_text(), python, home) for path, origin in found.items()}
     template = (source / "daemon.unit").read_text()
     for line in (source / "daemon.units").read_text().splitlines():
@@ -194,6 +200,10 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
         texts[units / f"{unit}.d" / START_SWITCH] = (source / "start-switch.conf").read_text()
     texts[units.with_name(_GENERATORS) / "ovenbird"] = texts[home / "bin" / "conflicting-units"]
     texts[OCF_AGENT] = texts.pop(home / "bin" / "ocf-databases")
+    libraries = home.parent  # /usr/lib or /usr/local/lib
+    texts[libraries / _NETAVARK / "ovenbird"] = texts.pop(home / "bin" / "netavark-plugin")
+    plugins = libraries / "docker/plugins" if home == PACKAGE_HOME else Path("/etc/docker/plugins")
+    texts[plugins / "ovenbird.spec"] = f"unix://{Layout().containers_socket}\n"
     texts[NEEDRESTART] = (source / "needrestart.conf").read_text()
     texts[LOGROTATE] = (source / "logrotate.conf").read_text()
     return texts
@@ -201,7 +211,7 @@ def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Pat
 
 def is_program(path: Path) -> bool:
     """Return whether one of these files is executable."""
-    return path.parent.name in ("bin", _GENERATORS) or path == OCF_AGENT
+    return path.parent.name in ("bin", _GENERATORS, _NETAVARK) or path == OCF_AGENT
 
 
 def started_at_boot(texts: Mapping[Path, str]) -> list[str]:

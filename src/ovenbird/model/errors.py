@@ -132,6 +132,12 @@ BY_STATUS: dict[int, type[OvenbirdError]] = {
 }
 
 
+def one_line(error: OvenbirdError) -> str:
+    """Return an error with its evidence and hint, for a program that shows only one text."""
+    evidence = f" ({' '.join(error.evidence.split())})" if error.evidence else ""
+    return "; ".join(filter(None, (error.message + evidence, error.hint)))
+
+
 def storage_error(error: BaseException) -> Unavailable | None:
     """Return the error for a full or read-only file system, which any write can meet and which is not a bug."""
     if not isinstance(error, OSError) or error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):

@@ -131,6 +131,26 @@ class Layout:
         return self.root / "run/ovenbird/guests.json"
 
     @property
+    def containers_socket(self) -> Path:
+        """The socket on which a chassis connects containers."""
+        return self.root / "run/ovenbird/containers.sock"
+
+    @property
+    def container_links(self) -> Path:
+        """The veth pairs of the containers that are connected."""
+        return self.root / "run/ovenbird/containers.json"
+
+    @property
+    def container_ports(self) -> Path:
+        """The settings of the ports that containers have had on this host."""
+        return self.state_dir / "container-ports.json"
+
+    @property
+    def docker_networks(self) -> Path:
+        """The options of this host's Docker networks, which Docker passes only once."""
+        return self.state_dir / "docker-networks.json"
+
+    @property
     def address_owners(self) -> Path:
         """On a gateway: the port that had each address when the conntrack table was last checked."""
         return self.root / "run/ovenbird/address-owners.json"

@@ -7,10 +7,11 @@ from tests.core.model.documents_support import problems_of
 from tests.core.nb_memory import NbMemory
 from tests.core.samples import BLUE, CONTEXT, SAMPLE, VM1, declared
 
-from ovenbird.model.objects.kinds import Declared, Port, SecurityGroup
+from ovenbird.model.objects.kinds import Declared, Network, Port, SecurityGroup
 from ovenbird.plan.capabilities import NB_SCHEMAS, Capabilities
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
+from ovenbird.plan.northbound.dirty import dirty
 from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.names import network_switch
 from ovenbird.plan.objects.rows import Insert, Mutate, row_uuid
@@ -98,3 +99,52 @@ def test_domain_length_leaves_space_for_port_names() -> None:
     long = ".".join(["a" * 62] * 3) + ".a"
     (problem,) = problems_of(f"kind: Network\nname: n\nspec: {{cidr: 10.0.0.0/24, domain: {long}}}\n")
     assert "the domain is too long: 190 characters" in problem.message
+
+
+def behind_r1(name: str, number: int, **fields: object) -> tuple[Declared, Declared]:
+    """Return a network with a domain, and its port."""
+    spec = Network(cidr=f"10.0.{number}.0/24", router="r1", dns=("10.9.9.9",), domain="blue.example")
+    port = declared(f"in-{name}", Port(network=name), address=f"10.0.{number}.5", mac=f"0a:00:00:00:01:0{number}")
+    return declared(name, spec.model_copy(update=fields)), port
+
+
+def resolved(nb: NbMemory, network: str) -> set[str]:
+    switch = nb.index.row("Logical_Switch", network_switch(network))
+    rows = (
+        nb.index.row("DNS", uuid)
+        for uuid in nb.index.rows("DNS")
+        if switch.uuid in {h.uuid for h in nb.index.lists(uuid)}
+    )
+    return {name.removesuffix(".blue.example") for row in rows for name in row.columns["records"] if "arpa" not in name}
+
+
+def test_names_reach_only_the_virtual_networks_that_have_a_domain_and_the_same_router() -> None:
+    others = {
+        "amber": {},
+        "plain": {"domain": None},
+        "wired": {"physnet": "ext", "vlan": 9},
+        "apart": {"router": None},
+    }
+    objects = [each for at, (name, fields) in enumerate(others.items()) for each in behind_r1(name, at, **fields)]
+    nb = NbMemory()
+    nb.execute(audit(Inventory((*named(), *objects)), CONTEXT, nb.index))
+    shared = {"vm1", "vm2", "in-amber", "in-wired"}
+    assert {name: resolved(nb, name) for name in ("blue", *others)} == {
+        "blue": shared,
+        "amber": shared,
+        "plain": set(),
+        "wired": {"in-wired"},
+        "apart": {"in-apart"},
+    }
+
+
+@pytest.mark.parametrize("missing", ["amber", "in-amber", "zinc", "in-zinc", "blue", "vm1"])
+def test_shared_names_follow_each_addition_and_deletion(missing: str) -> None:
+    objects = (*named(), *behind_r1("amber", 1), *behind_r1("zinc", 2))
+    (key,) = (each.key for each in objects if each.name == missing and each.kind in ("Network", "Port"))
+    whole, without = Inventory(objects), Inventory(each for each in objects if each.key != key)
+    for old, new in ((whole, without), (without, whole)):
+        nb, keys = NbMemory(), dirty([key], old, new)
+        nb.execute(audit(old, CONTEXT, nb.index))
+        nb.execute(diff(keys, {each: compile_object(each, new, CONTEXT) for each in keys}, nb.index))
+        assert not audit(new, CONTEXT, nb.index)

@@ -119,7 +119,10 @@ ports = st.builds(
     port_security=st.booleans(),
     security_groups=st.sampled_from([None, (), ("a",), ("a", "b")]),
     qos=limits,
-) | st.builds(Port, network=name, holders=st.sampled_from([("a",), ("a", "b")]))
+) | st.one_of(
+    st.builds(Port, network=name, holders=st.sampled_from([("a",), ("a", "b")])),
+    st.builds(Port, network=name, parent=name, vlan=st.sampled_from([5, 6])),
+)
 floating_ips = st.builds(FloatingIP, network=name, port=name, distributed=st.booleans(), qos=limits)
 listeners = st.builds(
     BalancedPort, port=st.sampled_from([80, 443]), targets=st.lists(st.builds(Target, port=name), min_size=1).map(tuple)

@@ -13,6 +13,7 @@ from tests.lab.cluster.site import rows
 from tests.lab.differential.reference import OUTSIDE, Reference
 from tests.lab.differential.sites import FAR, Objects, Site, manifest
 from tests.lab.differential.wire import Wire, entered
+from tests.lab.trunks import plug_trunk, unplug_trunk
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Refused, UserError
@@ -173,6 +174,9 @@ class Bench(Cluster):
                 for key, value in SYSCTLS.items():
                     Path("/proc/sys/net", key).write_text(str(value), encoding="ascii")
             self._shell(guests[name].host, _plug_script(model, name))
+        for parent in {model.ports[name]["parent"] for name in names if "parent" in model.ports[name]}:
+            vlans = {name: spec["vlan"] for name, spec in model.ports.items() if spec.get("parent") == parent}
+            self._shell(guests[parent].host, plug_trunk(parent, {parent: 0, **vlans}))
         self._wait_for_bindings(dict.fromkeys(names, True))
         for name in names:
             for address in filter(model.owner, guests[name].extra):
@@ -186,7 +190,9 @@ class Bench(Cluster):
     def _stop(self, model: Reference, names: list[str]) -> None:
         for name in names:
             script = f"ovs-vsctl --if-exists del-port {name}; ip link del {name} || :; ip netns del {name} || :"
-            self._shell(model.site.guests[name].host, script)
+            self._shell(
+                model.site.guests[name].host, f"{unplug_trunk(name)}; {script}" if _is_in_trunk(model, name) else script
+            )
         self._wait_for_bindings(dict.fromkeys(names, False))
 
     def _wait_for_bindings(self, wanted: dict[str, bool]) -> None:
@@ -204,12 +210,17 @@ def _plug_script(model: Reference, name: str) -> str:
     inside += [f"address add {each} dev eth0" for each in model.site.guests[name].extra]
     inside += [f"route add default via {each}" for each in model.gateway_addresses(model.network(name))]
     batch = "\n".join(inside)
+    plug = f"ovs-vsctl add-port br-int {name} -- set Interface {name} external_ids:iface-id={name}"
     return f"""
         ip link add {name} up type veth peer name eth0 netns {name}
         ip netns exec {name} ethtool -K eth0 tx off > /dev/null
         echo '{batch}' | ip -n {name} -batch -
-        ovs-vsctl add-port br-int {name} -- set Interface {name} external_ids:iface-id={name}
+        {"" if _is_in_trunk(model, name) else plug}
     """
+
+
+def _is_in_trunk(model: Reference, name: str) -> bool:
+    return "parent" in model.ports[name] or any(spec.get("parent") == name for spec in model.ports.values())
 
 
 def _text(value: Any) -> str:

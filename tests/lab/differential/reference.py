@@ -105,6 +105,8 @@ class Reference:
         return self._owners.get(address, "")
 
     def gateway_addresses(self, network: Spec) -> list[str]:
+        if network.get("untagged"):
+            return [network["gateway"]]
         return [_nth(network[key], 1) for key in ("cidr", "cidr6") if key in network and "router" in network]
 
     def gateway_ports(self, router: str) -> dict[str, Spec]:
@@ -194,7 +196,12 @@ class Reference:
         """Return what may happen to a packet: one outcome for each load balancer target and ECMP route."""
         if (own := self.seen_by(packet.sender)) is not self:
             return own.outcomes(packet)
-        found = set(self._from_upstream(packet) if packet.sender == OUTSIDE else self._from_workload(packet))
+        if packet.sender == OUTSIDE:
+            found = set(self._from_upstream(packet))
+        elif self.network(packet.sender).get("untagged") and not self.owner(packet.target):
+            found = {self._to_physical_network(packet)}
+        else:
+            found = set(self._from_workload(packet))
         if packet.source_port:  # only the arrival counts, because OVN does not track all of these
             found = {replace(each, is_answered=None, path=(f"port {packet.source_port}", *each.path)) for each in found}
         if packet.query:  # only OVN knows the names, and it may intercept a query that it must not answer
@@ -209,6 +216,13 @@ class Reference:
         named = self.site.of_kind("LoadBalancer") | self.ports
         return [f"{name}.{domain}" for name, spec in named.items() if domain and spec["network"] == network]
 
+    def resolved_in(self, network: str) -> list[str]:
+        """Return the names that a network's workloads can resolve."""
+        spec = self.networks[network]
+        is_shared = {"domain", "router"} <= spec.keys() and "physnet" not in spec
+        others = [name for name, each in self.networks.items() if is_shared and each.get("router") == spec["router"]]
+        return [name for each in {network, *others} for name in self.names(each)]
+
     def internal_balancers(self, address: str) -> list[Spec]:
         internal = (spec for spec in self.balancers if spec["network"] in self.networks)
         return [spec for spec in internal if address in (spec["address"], spec.get("address6"))]
@@ -218,7 +232,7 @@ class Reference:
         network, router = self.network(sender), self.router(sender)
         is_local = within(packet.target, network.get(f"cidr{packet.suffix}"))
         bridged, is_distributed = self._bridged_floating_ips(packet)
-        is_internal_name = packet.query in self.names(self.ports[sender]["network"])
+        is_internal_name = packet.query in self.resolved_in(self.ports[sender]["network"])
         if bridged and bridged.get("distributed") and not is_distributed and not is_internal_name:
             # The connection fails. Whether its first packet arrives depends on the hosts of the two workloads.
             yield Outcome(reason="no_way_in", path=("bridged",))
@@ -242,7 +256,15 @@ class Reference:
         else:
             yield from self._route(router, packet)
 
+    def _to_physical_network(self, packet: Packet) -> Outcome:
+        if not self.may_use(packet.sender, packet.source):
+            return Outcome(reason="port_security")
+        return _to_upstream(packet) if self.allows(packet.sender, "out", packet) else Outcome(reason="security_group")
+
     def _from_upstream(self, packet: Packet) -> Iterator[Outcome]:
+        if (owner := self.owner(packet.target)) and self.network(owner).get("untagged"):
+            yield self._deliver(owner, packet)
+            return
         if self.internal_balancers(packet.target):
             is_routed = any(within(packet.target, prefix) for prefix in self.upstream_routes())
             yield Outcome(reason="no_way_in", path=("internal address", *["no NAT"] * is_routed))

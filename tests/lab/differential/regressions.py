@@ -53,7 +53,82 @@ ECMP_TO_ROUTER = (
     ),
     Packet("p3", "2001:db8:1:0:5054:ff:fe00:13", "2001:db8::2", "tcp", 53),
 )
+_WEB = {("SecurityGroup", "g1"): {"in": [{"protocol": "tcp", "ports": [80]}], "out": [{"protocol": "tcp"}]}}
+_ROUTED = {("Router", "r1"): router(1, "active-standby")}
+LAN1, LAN2 = "172.16.0.51", "172.16.0.52"
+
+
+def with_ports(base: Site, ports: dict[str, tuple[str, Spec]]) -> Site:
+    """Return a site with more running workloads, each given by its host and its spec."""
+    objects, guests = dict(base.objects), dict(base.guests)
+    for number, (name, (host, spec)) in enumerate(ports.items(), 1):
+        objects["Port", name] = {"mac": f"52:54:00:00:00:2{number}", **spec}
+        guests[name] = Guest(host=host, state="running", is_serving=True)
+    return Site(objects, guests)
+
+
+LAYOUTS = {
+    "guests directly on an untagged network": (
+        with_ports(
+            site(
+                _ROUTED
+                | _WEB
+                | {("Network", "lan"): VLAN | {"untagged": True, "cidr": PUBLIC["cidr"], "gateway": PUBLIC["gateway"]}}
+            ),
+            {
+                "lan1": ("n1", {"network": "lan", "address": LAN1, "security_groups": ["g1"]}),
+                "lan2": ("g1", {"network": "lan", "address": LAN2}),
+            },
+        ),
+        [
+            Packet(sender, source, target, *service)
+            for sender, source, target in (
+                ("lan1", LAN1, LAN2),
+                ("lan2", LAN2, LAN1),
+                ("lan1", LAN1, PUBLIC["gateway"]),
+                ("lan2", LAN2, FAR[0]),
+                (OUTSIDE, PUBLIC["gateway"], LAN1),
+                (OUTSIDE, FAR[0], LAN2),
+            )
+            for service in (("icmp",), ("tcp", 80), ("tcp", 81))
+        ],
+    ),
+    "a guest with a VLAN trunk": (
+        with_ports(
+            site(_ROUTED | _WEB),
+            {
+                "sub1": ("n1", {"network": "net2", "address": "192.168.2.21", "parent": "p1", "vlan": 20}),
+                "sub2": (
+                    "n1",
+                    {
+                        "network": "net1",
+                        "address": "192.168.1.22",
+                        "parent": "p1",
+                        "vlan": 30,
+                        "security_groups": ["g1"],
+                    },
+                ),
+            },
+        ),
+        [
+            Packet(sender, source, target, *service)
+            for sender, source, target in (
+                ("sub1", "192.168.2.21", P2),
+                ("sub1", "192.168.2.21", "192.168.1.22"),
+                ("sub1", "192.168.2.21", FAR[0]),
+                ("sub2", "192.168.1.22", P3),
+                ("p1", P1, "192.168.1.22"),
+                ("p2", P2, "192.168.2.21"),
+                ("p3", P3, "192.168.1.22"),
+                ("p3", P3, P1),
+            )
+            for service in (("icmp",), ("tcp", 80), ("tcp", 81))
+        ],
+    ),
+}
+"""The layouts that the generated sites lack."""
 REGRESSIONS = {
+    **LAYOUTS,
     "replies into a VLAN network pass although the router has a load balancer": (
         site(
             {

@@ -2,8 +2,10 @@
 
 import asyncio
 from dataclasses import replace
+from itertools import islice
 
 from ovenbird.agent.sections import Section
+from ovenbird.api.server import serve_containers
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.vlans.beacons import VlanChecks
 from ovenbird.host.conntrack.nat_sweep import NatSweep
@@ -20,6 +22,7 @@ from ovenbird.host.tunnels.source import keep_tunnel_source
 from ovenbird.host.tunnels.userspace_routes import correct_tunnel_neighbors
 from ovenbird.host.workloads.attachments import Attachments
 from ovenbird.host.workloads.connections import ConntrackUsage
+from ovenbird.host.workloads.containers.connector import Connector
 from ovenbird.host.workloads.declared_port import ObjectWatch
 from ovenbird.host.workloads.guests import GuestBinder
 from ovenbird.host.workloads.migration import MigrationCopier
@@ -30,6 +33,7 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
 from ovenbird.ovsdb import Client
+from ovenbird.plan.chassis.guests import MAX_REPORTED
 
 MAX_FINDINGS = 8
 """For each kind of finding."""
@@ -43,7 +47,10 @@ def workload_section(
     attachments = Attachments(cluster, host.name, chassis, objects, layout)
     migrations = MigrationCopier(host.name, chassis, layout, southbound, objects.client)
     vlans = VlanChecks(host, chassis, southbound)
+    containers = Connector(host, chassis, layout, objects.client, southbound)
     tasks = {
+        "containers": containers.run,
+        "containers-api": lambda: serve_containers(containers, layout),
         "objects": objects.run,
         "attachments": attachments.run,
         "guests": GuestBinder(layout, objects).run,
@@ -59,7 +66,11 @@ def workload_section(
 
     def add_facts(facts: HostFacts) -> HostFacts:
         report = strays.report and replace(
-            strays.report, unattached=attachments.unattached(), kept=attachments.kept, not_copied=migrations.problems()
+            strays.report,
+            unattached=attachments.unattached(),
+            kept=attachments.kept,
+            dead={**strays.report.dead, **dict(islice(containers.refused.items(), MAX_REPORTED))},
+            not_copied=migrations.problems(),
         )
         return replace(
             facts,

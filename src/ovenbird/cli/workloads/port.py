@@ -11,13 +11,14 @@ import click
 
 from ovenbird.cli.shell import labs
 from ovenbird.cli.shell.completion import complete_attached, complete_hosts, complete_kind
-from ovenbird.cli.shell.groups import example_list
+from ovenbird.cli.shell.groups import SuggestingGroup, check_global_options, example_list
 from ovenbird.cli.shell.kinds import port_name
 from ovenbird.cli.shell.options import WORD, force_option
 from ovenbird.cli.shell.output import WIDE, emit, output_option, say, wide_output_option, wrapped_table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.cli.status.wait import wait_for
 from ovenbird.cli.status.workloads import guests, rows_of, workload_of, workloads
+from ovenbird.cli.workloads.connect import connect, disconnect
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
@@ -91,9 +92,11 @@ def _is_here(node: str, port: str) -> bool:
 POLL_S = 0.2
 
 
-@click.group()
-def port() -> None:
+@click.group(cls=SuggestingGroup, commands=[connect, disconnect])
+@click.pass_context
+def port(ctx: click.Context) -> None:
     """Attach, detach and list workloads, and run commands in them."""
+    check_global_options(ctx)
 
 
 @port.command(

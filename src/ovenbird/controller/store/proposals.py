@@ -27,7 +27,7 @@ from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.manifests.documents import Document, bad_input
-from ovenbird.model.objects.kinds import Key, Port, Router
+from ovenbird.model.objects.kinds import Key, Router
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
@@ -45,7 +45,7 @@ from ovenbird.plan.objects.change import Admission, Change, Widening
 from ovenbird.plan.objects.gateway_ports import gateway_port_names, router_of
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.port_settings import PortSettings, declared_settings, describe_differences
-from ovenbird.plan.objects.reachability import attachment_blocker
+from ovenbird.plan.objects.reachability import require_attachable
 
 
 def where_plugged(state: DeclaredState, cluster: Cluster, port: str) -> PortLocation | None:
@@ -367,17 +367,7 @@ def check_attachable(
         raise UserError(
             f"{node} is not a host that runs workloads", code="not_found", hint=f"hosts that run workloads: {chassis}"
         )
-    if reason := attachment_blocker(host, port, inventory):
-        is_virtual_ip = bool((spec_of := inventory.spec(Port, port)) and spec_of.holders)
-        raise Refused(
-            f"Port/{port} cannot be attached to {node}: {reason[0]}",
-            code="unfit_host",
-            subject=f"Port/{port}",
-            evidence=reason[1],
-            hint="attach those ports instead"
-            if is_virtual_ip
-            else "choose another host, or change the configuration of this host",
-        )
+    require_attachable(host, port, inventory)
     host = replace(host, underlay_interface=host.underlay_interface or underlay)  # `join` does not declare it
     if spec.get("type") == "interface" and (why := why_not_interface(spec.get("interface"), host)):
         raise UserError(why, code="bad_interface", subject=f"Port/{port}", hint="specify the workload's own interface")

@@ -357,7 +357,7 @@ class Chassis:
                     await self._set_links_up()
             self._configured.set()
             await self._changed.wait()
-            if steps and not self._requested and self.settled.is_set():
+            if steps and not (requested or self._requested) and self.settled.is_set():
                 await asyncio.sleep(REPAIR_PAUSE_S)
 
     async def _await_settled(self, replica: Replica) -> None:

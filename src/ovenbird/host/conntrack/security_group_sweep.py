@@ -30,7 +30,9 @@ from ovenbird.plan.conntrack.security_groups import (
 from ovenbird.plan.objects.rows import OWNER
 
 MARKED = "conntrack.marked"
-TABLES = {"Port_Binding": ("logical_port", "mac", "port_security", "external_ids")}
+TABLES = {"Port_Binding": ("logical_port", "mac", "port_security", "external_ids", "parent_port", "tag")}
+_NAMING = "logical_port", "parent_port"
+"""The columns by which a binding belongs to an interface. The second is for the ports in a VLAN trunk."""
 ACL_FLOWS = (*((REG0_MASKED, 1 << bit) for bit in ACL_HINT_BITS), (CT_MARK_MASKED, 1))
 """The bits that identify ACL flows in any table: ovn-northd's hints "allow" and "block", and `ct_mark.blocked`."""
 MAX_VERDICTS = 10_000
@@ -86,17 +88,19 @@ class AclSweep:
         bindings = await self._bindings_of(frozenset(plugged))
         zones = self._conntrack.zones()
         # Other systems' ports can have stateless ACLs, which would look like an untracked network.
-        addresses = {
-            row["logical_port"]: (*row["mac"], *row["port_security"])
+        own = {
+            row["logical_port"]: row
             for row in bindings.table("Port_Binding").values()
             if OWNER in row["external_ids"] and row["logical_port"] in zones
         }
         # The table is read twice, because the entries of a busy host are too many to be kept.
-        hairpins = await self._hairpins({zones[name] for name in addresses})
+        hairpins = await self._hairpins({zones[name] for name in own})
         passes: dict[int, _PortPass] = {}
-        for name, own in addresses.items():
-            if zones[name] in hairpins and (number := self._chassis.ports.number(plugged[name])):
-                port = local_port(await self._conntrack.trace(arrival_at(number)), zones[name], own)
+        for name, row in own.items():
+            interface = plugged.get(row["parent_port"] or name, "")
+            if zones[name] in hairpins and (number := self._chassis.ports.number(interface)):
+                arrival = await self._conntrack.trace(arrival_at(number, row["tag"]))
+                port = local_port(arrival, zones[name], (*row["mac"], *row["port_security"]))
                 if port is not None and (tables := await self._acl_tables(port)):
                     passes[port.zone] = _PortPass(name, port, tables, hairpins[port.zone])
         async with aclosing(self._conntrack.table.entries(passes)) as parts:
@@ -146,7 +150,7 @@ class AclSweep:
         """Return a current replica of the ports' bindings. It is kept, because SB scans all ports to start one."""
         if self._bindings is None or ports != self._monitored:
             await self._replicas.aclose()
-            where = {"Port_Binding": [("logical_port", "==", name) for name in sorted(ports)]}
+            where = {"Port_Binding": [(column, "==", name) for name in sorted(ports) for column in _NAMING]}
             self._bindings = await self._replicas.enter_async_context(Replica(self._southbound, TABLES, where=where))
             self._monitored = ports
         await self._bindings.wait_until(lambda replica: replica.synced, timeout_s=COMMAND_S)

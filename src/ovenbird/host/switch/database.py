@@ -31,7 +31,7 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "Open_vSwitch": ("bridges", "external_ids", "other_config", "cur_cfg", "next_cfg", "ovs_version"),
     "Bridge": ("name", "ports", "datapath_type", "fail_mode", "protocols", "other_config", "external_ids"),
     "Port": ("name", "interfaces", "external_ids", "tag"),
-    "Interface": ("name", "type", "external_ids", "bfd_status", "error", "mac_in_use", "ofport"),
+    "Interface": ("name", "type", "external_ids", "bfd_status", "error", "link_state", "mac_in_use", "ofport"),
     "SSL": ("private_key",),
 }
 """The monitored columns. Interface.statistics is omitted because it changes constantly."""

@@ -13,9 +13,10 @@ from ovenbird.model.addresses import format_address, parse_address, parse_mac
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.objects.kinds import Assigned, Declared, Key, Network, Port, Router
 from ovenbird.model.objects.stored import stored_spec
-from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.ovsdb import Client, Replica, Row, Transaction
 from ovenbird.ovsdb.schema import ZERO_UUID
 from ovenbird.ovsdb.transaction import Condition
+from ovenbird.plan.objects.inventory import Inventory
 from ovenbird.plan.objects.port_settings import PortSettings, settings_for
 from ovenbird.plan.objects.rows import row_uuid
 
@@ -135,6 +136,18 @@ async def follow_ports(reader: ObjectReader, ports: Collection[str], *, all_rout
     while keys != (keys := _dependencies(ports, rows, all_routers=all_routers)):
         rows = await reader.read(keys)
     return rows
+
+
+async def read_port(client: Client, port: str) -> Inventory:
+    """Read a Port once, with the objects that its settings depend on. Raises `OvsdbError` or `Refused`."""
+    rows, keys = dict[Key, Row](), None
+    while keys != (keys := _dependencies((port,), rows, all_routers=False)):
+        txn, wanted = Transaction(), sorted(keys)
+        for key in wanted:
+            txn.select("Object", where=[("_uuid", "==", row_uuid("Object", str(key)))], columns=["spec", "assigned"])
+        found = await client.transact(txn, timeout_s=READ_S)
+        rows = {key: row for at, key in enumerate(wanted) for row in found.rows(at)}
+    return Inventory(filter(None, (_object(key, rows) for key in rows)))
 
 
 def _dependencies(ports: Collection[str], rows: Mapping[Key, Row], *, all_routers: bool) -> set[Key]:

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ovenbird.host.switch.link import give_to_userspace
-from ovenbird.host.workloads.interface import interface_exists, is_admin_up
+from ovenbird.host.workloads.interface import is_admin_up
+from ovenbird.host.workloads.veth import Veth, delete_veth
 from ovenbird.model.cluster import interface_name
 from ovenbird.model.errors import Refused
 from ovenbird.plan.chassis.switch import WantedPort
@@ -42,10 +42,14 @@ class Workload:
         """The ownership tag of its Open vSwitch port."""
         return mark_of(self.port)
 
+    @property
+    def veth(self) -> Veth:
+        """The veth pair of a namespace."""
+        return Veth(host_end=self.interface, inner=INNER_INTERFACE, namespace=NAMESPACES / self.port)
+
     def switch_port(self) -> WantedPort:
-        """Return its port on br-int. ovn-controller binds it by `iface-id`."""
-        ids = {"iface-id": self.port, "attached-mac": self.settings.mac}
-        return WantedPort(name=self.interface, mark=self.mark, interface_ids=ids, mtu=self.settings.mtu)
+        """Return its port on br-int."""
+        return workload_port(self.interface, self.mark, self.port, self.settings)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +60,12 @@ class InterfaceState:
     mtu: int
     addresses: tuple[str, ...]
     """The IPv4 addresses, with prefix lengths."""
+
+
+def workload_port(interface: str, mark: str, port: str, settings: PortSettings) -> WantedPort:
+    """Return a port of br-int that ovn-controller binds to a logical port."""
+    ids = {"iface-id": port, "attached-mac": settings.mac}
+    return WantedPort(name=interface, mark=mark, interface_ids=ids, mtu=settings.mtu)
 
 
 def mark_of(port: str) -> str:
@@ -75,7 +85,7 @@ def is_namespace_complete(workload: Workload) -> bool:
 
 async def make_namespace(workload: Workload, *, ours: bool, is_userspace: bool) -> None:
     """Create or complete the namespace and its veth pair. Raises `Refused` if a foreign namespace has the name."""
-    name, settings = workload.port, workload.settings
+    name = workload.port
     if (NAMESPACES / name).exists() and not ours:
         raise Refused(
             f"network namespace {name} already exists on this host and was not created for this port",
@@ -86,21 +96,8 @@ async def make_namespace(workload: Workload, *, ours: bool, is_userspace: bool) 
     if not os.path.ismount(NAMESPACES / name):
         (NAMESPACES / name).unlink(missing_ok=True)  # an interrupted `ip netns add` leaves an empty file
         await run("ip", "netns", "add", name)
-    if not interface_exists(workload.interface):
-        await run(
-            "ip", "link", "add", workload.interface, "type", "veth", "peer", "name", INNER_INTERFACE, "netns", name
-        )
-    inside = [
-        "link set lo up",
-        f"link set {INNER_INTERFACE} address {settings.mac} mtu {settings.mtu}",
-        f"link set {INNER_INTERFACE} up",
-    ]
-    await run("ip", "-netns", name, "-batch", "-", stdin="\n".join(inside) + "\n")
-    if is_userspace:
-        # Unlike the kernel datapath, ovs-vswitchd does not add checksums.
-        await run("ip", "netns", "exec", name, "ethtool", "-K", INNER_INTERFACE, "tx", "off")
-        await give_to_userspace(workload.interface)
-    await run("ip", "link", "set", workload.interface, "up")
+    await workload.veth.create(workload.settings, is_userspace=is_userspace)
+    await workload.veth.set_up()
 
 
 async def change_link(workload: Workload, inside: InterfaceState, had: PortSettings, script: Path) -> None:
@@ -124,6 +121,9 @@ async def configure_address(workload: Workload, script: Path, *, instead_of: str
     name, settings = workload.port, workload.settings
     if workload.dhcp:
         await _run_dhcp(name, script, instead_of)
+        return
+    if not instead_of:
+        await workload.veth.add_address(settings.address, settings.gateway)
         return
     address, _, prefix_len = settings.address.partition("/")
     variables = {"ip": address, "mask": prefix_len, "router": settings.gateway, "mtu": "", "instead_of": instead_of}
@@ -177,7 +177,6 @@ async def default_gateway(name: str) -> str:
 
 async def remove_namespace(port: str, interface: str) -> None:
     """Remove the veth pair and the namespace. It is no error if they are already gone."""
-    if interface_exists(interface):
-        await run("ip", "link", "delete", interface)
+    await delete_veth(interface)
     if (NAMESPACES / port).exists():
         await run("ip", "netns", "delete", port)

@@ -11,12 +11,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.switch.link import has_interface
+from ovenbird.host.switch.link import has_interface, replaced_interfaces
 from ovenbird.host.workloads.guests import DATABASE, WRITE_S, plugged_in
+from ovenbird.model.cluster import INTEGRATION_BRIDGE
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.sections import WorkloadsReport
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
-from ovenbird.plan.chassis.guests import IFACE_ID, MAX_REPORTED, Guest, port_of, update_guests
+from ovenbird.plan.chassis.guests import IFACE_ID, MAX_REPORTED, Guest, port_of, update_guests, why_ignored
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.process.agent_state import repair_pause
 from ovenbird.process.daemons import daemon
@@ -38,6 +39,7 @@ class UnboundGuests:
         self._guests: Mapping[str, Guest] = {}
         self._rows: set[str] = set()
         self._is_localport: Mapping[str, bool] = {}
+        self._dead: Mapping[str, str] = {}
         self.ports: tuple[str, ...] = ()
         self.macs: Mapping[str, str] = {}
         self.report: WorkloadsReport | None = None
@@ -70,11 +72,15 @@ class UnboundGuests:
         # If SB cannot be asked, ports that look like guests come first.
         unstable.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
         self.ports = tuple(sorted(unstable[:MAX_REPORTED]))
+        # A guest that starts or stops has its link down for a moment.
+        before, self._dead = self._dead, _dead_interfaces(interfaces, self._chassis.datapath)
+        lasting = sorted(self._dead.keys() & before.keys(), key=lambda port: (port not in ids, port))
         self.report = WorkloadsReport(
             plugged=len(ids),
             flapping=tuple(port for port in self.ports if guests[port].is_flapping(now_s)),
             once_bound=tuple(port for port in self.ports if INSTALLED_AT in ids[port]),
             stopped=tuple(sorted(stale - ids.keys()))[:MAX_REPORTED],
+            dead={port: self._dead[port] for port in lasting[:MAX_REPORTED]},
         )
 
     async def _without_localports(self, ports: list[str]) -> list[str]:
@@ -104,6 +110,32 @@ def _by_port(interfaces: Iterable[Row]) -> tuple[dict[str, Mapping[str, str]], s
     return live, stale
 
 
+def _dead_interfaces(interfaces: Sequence[Row], datapath: Datapath) -> dict[str, str]:
+    """Return why interfaces cannot pass packets, by the port that they name. Those of stopped guests do not count."""
+    dead, working = dict[str, str](), set[str]()
+    replaced = _replaced(interfaces) if datapath is Datapath.NETDEV else ()
+    for row in interfaces:
+        name, ids = row["name"], row["external_ids"]
+        port = port_of(name, row["type"], ids)
+        if not port:
+            if name != INTEGRATION_BRIDGE and (why := why_ignored(name, row["type"], ids)):
+                dead[name] = why
+        elif name in replaced or (row["error"] and has_interface(name)):
+            why = row["error"] or "it was deleted and created again"
+            dead[port] = f"Open vSwitch cannot use its interface {name} ({why.replace(';', ',')}); restart the guest"
+        elif row["link_state"] == "down" and has_interface(name):
+            dead[port] = f"its interface {name} is down; set the link up, on the host and in the guest"
+        elif row["link_state"] == "up":
+            working.add(port)
+    return {port: why for port, why in dead.items() if port not in working}
+
+
+def _replaced(interfaces: Iterable[Row]) -> list[str]:
+    """Return the open interfaces whose device is not the one that the userspace datapath reads."""
+    names = [row["name"] for row in interfaces if row["type"] in ("", "system") and row["ofport"] not in (None, -1)]
+    return replaced_interfaces(names) if names else []
+
+
 GUEST_RELEASED = "guest.released"
 
 
@@ -112,7 +144,8 @@ async def release_deleted_devices(chassis: Chassis, layout: Layout) -> None:
 
     When a device is deleted, the userspace datapath keeps its ofport, so ovn-controller takes the binding back from the
     guest's new host twice a second. The kernel datapath drops such a port. This does the same, and leaves the Open
-    vSwitch database's rows to their owner: the port is opened again if its device returns.
+    vSwitch database's rows to their owner: the port is opened again if its device returns. A port whose device
+    has been replaced is closed for that reason.
     """
     await chassis.settled.wait()
     leftovers: Mapping[str, Guest] = {}
@@ -122,8 +155,10 @@ async def release_deleted_devices(chassis: Chassis, layout: Layout) -> None:
         if chassis.datapath is not Datapath.NETDEV or replica is None or not replica.synced:
             continue
         leftovers = update_guests(leftovers, _without_device(replica), now_s)
-        for name, leftover in leftovers.items():
-            if leftover.is_flapping(now_s) and not repair_pause.is_active:
+        flapping = [name for name, leftover in leftovers.items() if leftover.is_flapping(now_s)]
+        guests = (row for row in plugged_in(replica) if not chassis.ports.attached_mtu(row["name"]))
+        for name in (*flapping, *_replaced(guests)):
+            if not repair_pause.is_active:
                 with suppress(OvsdbError, OSError):  # the next poll retries
                     await _close_port(chassis, layout, name)
 

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, NamedTuple, Self
 
 from pydantic import Field, model_validator
 
+from ovenbird.model.addresses import gateway_address
 from ovenbird.model.input.address_fields import (
     Address,
     Address6,
@@ -132,7 +133,10 @@ class Network(Spec):
     router: Name | None = None
     """Name of the Router that this network is attached to. The router gets the address `gateway`."""
     gateway: Address | None = None
-    """IPv4 address of the router in this network. Defaults to the first usable address."""
+    """IPv4 address of the router in this network. Defaults to the first usable address.
+
+    In an untagged network, it is the address of the physical router. Without it, workloads there get no default route.
+    """
     dhcp: bool = True
     """Whether DHCP assigns workloads their IPv4 addresses."""
     dns: tuple[Address, ...] = ()
@@ -140,7 +144,8 @@ class Network(Spec):
     domain: Domain | None = None
     """Domain for internal DNS. OVN answers queries for PORT.DOMAIN and the matching reverse queries.
 
-    All other queries go to the servers in `dns` or `dns6`, one of which is required.
+    Networks that have a domain and the same router resolve each other's names. All other queries go to the servers in
+    `dns` or `dns6`, one of which is required.
     """
     mtu: Annotated[int, Field(ge=576, le=9216)] | None = None
     """MTU that is advertised to workloads.
@@ -148,9 +153,11 @@ class Network(Spec):
     Defaults to the underlay MTU minus the Geneve overhead, or to 1500 if the network's traffic is never tunneled.
     """
     physnet: Physnet | None = None
-    """Physical network for a VLAN network; requires `vlan`. By default, traffic between hosts uses Geneve tunnels."""
+    """Physical network that carries this one; requires `vlan` or `untagged`. By default, Geneve tunnels carry it."""
     vlan: Annotated[int, Field(ge=1, le=4094)] | None = None
     """VLAN ID on `physnet`. No other network may use this VLAN."""
+    untagged: bool = since("0.3.0", False)
+    """Whether workloads are directly on `physnet`, without a VLAN tag. Each port then needs an `address`."""
     cidr6: Cidr6 | None = None
     """IPv6 prefix of the network, for dual stack. Must be a /64.
 
@@ -179,11 +186,28 @@ class Network(Spec):
         return self
 
     @model_validator(mode="after")
-    def _require_physnet_with_vlan(self) -> Self:
-        if (self.physnet is None) != (self.vlan is None):
-            given, missing = ("vlan", "physnet") if self.physnet is None else ("physnet", "vlan")
-            raise ValueError(f"{given} requires {missing}: a VLAN network needs both a physical network and a VLAN ID")
+    def _check_physnet(self) -> Self:
+        if self.untagged and self.vlan is not None:
+            raise ValueError("untagged cannot be combined with vlan")
+        if self.untagged and self.router is not None:
+            raise ValueError("untagged cannot be combined with router; set gateway to the physical router's address")
+        if self.physnet is None and (self.untagged or self.vlan is not None):
+            raise ValueError(f"{'untagged' if self.untagged else 'vlan'} requires physnet, the physical network's name")
+        if self.physnet is not None and not self.untagged and self.vlan is None:
+            raise ValueError("physnet requires vlan, or `untagged: true` for workloads directly on that network")
         return self
+
+    @property
+    def default_gateway(self) -> str:
+        """The IPv4 address through which workloads reach other networks, or "" if there is none."""
+        if self.router:
+            return gateway_address(self.cidr, self.gateway)
+        return (self.gateway or "") if self.untagged else ""
+
+    @property
+    def segment(self) -> str:
+        """A description of the part of `physnet` that the network is on."""
+        return f"the untagged part of {self.physnet}" if self.untagged else f"VLAN {self.vlan} of {self.physnet}"
 
 
 def _also_accept_list(schema: dict[str, Any]) -> None:
@@ -363,6 +387,20 @@ class Port(Spec):
     During a live migration, list the source and then the destination. The destination activates the port when the
     virtual machine has arrived.
     """
+    parent: Name | None = since("0.3.0", None)
+    """Makes this port part of a VLAN trunk: the Port whose guest sends and receives its frames, tagged with `vlan`."""
+    vlan: int | None = since("0.3.0", None, ge=1, le=4094, strict=True)
+    """VLAN ID of this port on the interface of `parent`. It is not used anywhere else."""
+
+    @model_validator(mode="after")
+    def _check_parent(self) -> Self:
+        if (self.parent is None) != (self.vlan is None):
+            given, missing = ("vlan", "parent") if self.parent is None else ("parent", "vlan")
+            raise ValueError(f"{given} requires {missing}: a port in a trunk needs both a parent port and a VLAN ID")
+        if self.parent and (self.holders or self.hosts):
+            field = "holders" if self.holders else "hosts"
+            raise ValueError(f"parent cannot be combined with {field}: the port belongs to the guest of its parent")
+        return self
 
     @model_validator(mode="after")
     def _check_holders(self) -> Self:

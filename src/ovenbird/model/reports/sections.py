@@ -91,6 +91,8 @@ class WorkloadsReport:
     """Attachments that the agent has failed to set up for a long time, unless the cause is a stopped machine."""
     kept: tuple[str, ...] = field(default_factory=tuple)
     """Attachments that the agent keeps plugged in although the databases were recreated without them."""
+    dead: Mapping[str, str] = field(default_factory=dict)
+    """Port -> why the interface that names it cannot pass packets, and after "; " the remedy."""
     not_copied: Mapping[str, str] = field(default_factory=dict)
     """Port that migrates here, or recently did -> why its connections were not copied."""
 

@@ -31,6 +31,8 @@ from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.host_addresses import HostAddresses, check_new_host_addresses, reserve_host_addresses
 from ovenbird.plan.admission.hosts import deletion_problems
+from ovenbird.plan.admission.layouts.dns_names import check_dns_names
+from ovenbird.plan.admission.layouts.untagged import check_untagged_networks
 from ovenbird.plan.admission.mistakes import check_empty_lists, check_split_rules
 from ovenbird.plan.admission.objects import ObjectChecks
 from ovenbird.plan.admission.review.concerns import Site
@@ -119,8 +121,7 @@ def admit(
     )
     topology = TopologyChecks(view=draft, found=found, underlay_mtu=underlay_mtu)
     _check(base, draft, changing, objects, topology)
-    _check_link_local(base, changing, found)
-    check_new_host_addresses(base, draft, changing, found)
+    _check_addressing(base, draft, changing, found)
     GatewayChecks(view=draft, found=found, gateways=around.gateways, zones=around.zones).check_all(base, changing)
     if around.routed is not None:
         RoutedChecks(view=draft, found=found, routed=around.routed).check_all(changing)
@@ -254,6 +255,13 @@ def _duplicate_problems(documents: Sequence[Document]) -> list[Problem]:
             where = f"{before.file or 'the input'}:{before.line}"
             problems.append(document.problem(f"declared twice; first at {where}", hint="remove the duplicate"))
     return problems
+
+
+def _check_addressing(base: Inventory, draft: Draft, changing: Mapping[Key, Document], found: Findings) -> None:
+    _check_link_local(base, changing, found)
+    check_untagged_networks(draft, changing, found)
+    check_dns_names(base, draft, changing, found)
+    check_new_host_addresses(base, draft, changing, found)
 
 
 def _check_link_local(base: Inventory, changing: Mapping[Key, Document], found: Findings) -> None:

@@ -116,7 +116,6 @@ class InboundChecks:
             message = f"{address} is the source address of the health checks in {space}"
             hint = "choose another address, or omit it to have a free one allocated"
             self.found.problem(message, FieldRef(key, ("address",)), hint=hint)
-        check_dns_name(declared.name, self.view, self.found)
 
     def _check_behind_same_router(self, key: Key, path: Path, spec: LoadBalancer, name: str, port: Port) -> None:
         """Check that an internal load balancer's router is also that of a target."""
@@ -270,17 +269,6 @@ class InboundChecks:
             self.found.problem(message, at_port, moved, at_network, at_router, hint=hint)
             return None
         return network.router
-
-
-def check_dns_name(name: str, view: InventoryView, found: Findings) -> None:
-    """Reject a port and a load balancer that would have the same name in a network's internal DNS."""
-    balancer = view.spec(LoadBalancer, name)
-    port = view.spec(Port, name) if balancer else None
-    network = view.spec(Network, port.network) if balancer and port and port.network == balancer.network else None
-    if port and network and network.domain and found.once("DNS name", name):
-        message = f"Port/{name} and LoadBalancer/{name} would both have the DNS name {name}.{network.domain}"
-        places = found.latest_first(FieldRef(Key("LoadBalancer", name)), FieldRef(Key("Port", name)))
-        found.problem(message, *places, FieldRef(_network_of(port), ("domain",)), hint="rename one of them")
 
 
 def _targets_of(spec: LoadBalancer) -> Iterator[tuple[Path, str, bool]]:

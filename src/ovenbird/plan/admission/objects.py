@@ -33,7 +33,8 @@ from ovenbird.model.objects.router_external import Outgoing
 from ovenbird.plan.admission.addresses import AddressChecks
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
-from ovenbird.plan.admission.load_balancers_and_floating_ips import InboundChecks, check_dns_name
+from ovenbird.plan.admission.layouts.trunks import check_trunk
+from ovenbird.plan.admission.load_balancers_and_floating_ips import InboundChecks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.mtu import is_tunnelled
@@ -63,7 +64,7 @@ class ObjectChecks:
                 self._router(declared, router)
             case Port() as port:
                 self._port(declared, port)
-                check_dns_name(declared.name, self.view, self.found)
+                check_trunk(declared.key, port, self.view, self.found)
             case FloatingIP() as floating:
                 self.inbound.check_floating_ip(declared, floating)
                 self.ipv6.check_floating_ip(declared.key, floating)

@@ -53,8 +53,11 @@ class TopologyChecks:
         """Record the conflicts among the networks on one VLAN of a physical network."""
         there = self.view.networks_on(physnet, vlan)
         where = f"physnet {physnet!r}" + (f" VLAN {vlan}" if vlan else " untagged")
-        if len(there) > 1 and any(key.kind == "Network" for key in there):
-            places = self.found.latest_first(*(FieldRef(key, ("vlan",)) for key in sorted(there)))
+        networks = [key for key in there if key.kind == "Network"]
+        rivals = there if vlan and networks else networks  # routers may share the untagged part with workloads
+        if len(rivals) > 1:
+            field = "vlan" if vlan else "untagged"
+            places = self.found.latest_first(*(FieldRef(key, (field,)) for key in sorted(rivals)))
             first = places[1].key
             message = f"{where} is already used by {first}{self.found.line_note(first)} and cannot be shared"
             self.found.problem(message, *places, hint="a Network needs its own VLAN")
@@ -63,7 +66,7 @@ class TopologyChecks:
         subnets: list[AttachedSubnet] = [(parse_subnet(spec.cidr), key) for key, spec in found if spec]
         for one, other in _overlapping(subnets):
             self._overlap(one, other, f"both are on {where}")
-        Ipv6Checks(view=self.view, found=self.found).check_segment(frozenset(there), where)
+        Ipv6Checks(view=self.view, found=self.found).check_segment(frozenset(there).difference(networks), where)
 
     def _overlap(self, one: AttachedSubnet, other: AttachedSubnet, why: str, *more: FieldRef) -> None:
         subnet_of = {one[1]: one[0], other[1]: other[0]}

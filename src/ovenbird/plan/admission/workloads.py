@@ -62,11 +62,12 @@ def unknown_hosts(changes: Iterable[Change], documents: Iterable[Document], host
 
 
 def _moves(change: Change) -> bool:
-    """Whether a port changes its network or its allowed hosts, or becomes or ceases to be a virtual IP."""
+    """Whether a port changes its network or its allowed hosts, or the port that carries its packets."""
     before, after = change.old and change.old.spec, change.new and change.new.spec
     if not isinstance(before, Port) or not isinstance(after, Port):
         return False
-    return (before.network, before.hosts, bool(before.holders)) != (after.network, after.hosts, bool(after.holders))
+    old, new = ((each.network, each.hosts, bool(each.holders), each.parent) for each in (before, after))
+    return old != new
 
 
 def manual_change_warnings(

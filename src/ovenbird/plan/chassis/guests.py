@@ -23,6 +23,16 @@ def port_of(interface: str, kind: str, ids: Mapping[str, str]) -> str:
     return claimed_port(interface, kind, ids) or bound
 
 
+def why_ignored(interface: str, kind: str, ids: Mapping[str, str]) -> str:
+    """Return why an interface is not bound to the port that has its name, with the remedy; "" if it may be."""
+    if kind == "patch" or port_of(interface, kind, ids):
+        return ""
+    return (
+        f"its interface is not bound by its name, because it has the type {kind}; "
+        f"run `ovs-vsctl set Interface {interface} external_ids:iface-id={interface}` on that host"
+    )
+
+
 def binding_keys(port: str, ids: Mapping[str, str], *, is_declared: bool | None) -> dict[str, str | None]:
     """Return the keys to change on an interface that claims a port; None removes a key.
 

@@ -80,9 +80,10 @@ class Probe:
         return any(wanted in actions for actions in _ACTIONS.findall(trace))
 
 
-def arrival_at(port_number: int) -> tuple[str, str]:
+def arrival_at(port_number: int, vlan: int | None = None) -> tuple[str, str]:
     """Return the flow and the actions that trace a frame from an interface, which the first logical table drops."""
-    return f"in_port={port_number},dl_src=ff:ff:ff:ff:ff:ff", "resubmit(,0)"
+    tag = f",dl_vlan={vlan}" if vlan else ""
+    return f"in_port={port_number}{tag},dl_src=ff:ff:ff:ff:ff:ff", "resubmit(,0)"
 
 
 def local_port(arrival: str, zone: int, addresses: Iterable[str]) -> LocalPort | None:

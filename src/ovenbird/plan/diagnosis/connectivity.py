@@ -88,6 +88,9 @@ def ping_to(
     protocol: Protocol,
 ) -> Ping | DropReason:
     """Return the probe from a port to a target, or the reason why it cannot be sent."""
+    if (spec := view.spec(Port, port)) and spec.parent:
+        message = f"Port/{port} is part of a trunk, from which no probes can be sent"
+        return DropReason("no_sender", message, f"send a probe to it: `ovenbird check connectivity PORT --to {port}`")
     source = Endpoint(Key("Port", port))
     flow = flow_of(source, target, protocol, view)
     if isinstance(flow, DropReason):

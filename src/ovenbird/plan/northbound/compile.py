@@ -3,7 +3,7 @@
     ExternalNetwork  Logical_Switch, localnet port; during a partition: HA_Chassis_Group, HA_Chassis, watch port
     SecurityGroup    Port_Groups, ACLs; as its anchor: Logical_Switch, Logical_Switch_Port; as a peer: router policies
     Network          Logical_Switch; for DHCP: DHCP_Options, Port_Group, ACLs; on its router: router port, peer port,
-                     SNAT; without one: the DHCP server's port; with a domain: Port_Group, ACL, QoS, router policies
+                     SNAT; without one: the DHCP server's port; with a domain: Port_Group, ACL, QoS, policies, DNS
     Router           Logical_Router, routes, a policy, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
                      HA_Chassis, router port, peer port, default route; or edge routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
@@ -33,7 +33,7 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.northbound.bfd_watch import BFD_WATCH, foreign_watch_rows, watch_rows
 from ovenbird.plan.northbound.dhcp import filtered_clients, uses_dhcpv6
-from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows
+from ovenbird.plan.northbound.dns import filter_membership, record_rows, responder_rows, shared_record_rows
 from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS, earlier_rows
 from ovenbird.plan.northbound.load_balancers import load_balancer_rows
 from ovenbird.plan.northbound.migration import arrival_policies
@@ -74,6 +74,7 @@ def compile_object(key: Key, inventory: InventoryView, context: CompileContext) 
         case Network() as spec:
             rows = tuple(network_rows(declared, spec, inventory, context))
             rows += tuple(responder_rows(declared, spec, inventory, context.capabilities))
+            rows += tuple(shared_record_rows(declared, spec, inventory))
         case Router() as spec:
             rows = with_copp(declared, router_rows(declared, spec, inventory, context))
             rows = with_zone_limit(rows, "Logical_Router", spec.max_connections, context.capabilities)
@@ -124,6 +125,10 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView, context
                     else {"options": _chassis_options(declared.name, spec, context)}
                 ),
                 "port_security": frozenset(security),
+                # ovn-northd copies the request to `tag`, but older versions never clear that.
+                "parent_name": spec.parent,
+                "tag": spec.vlan,
+                "tag_request": spec.vlan,
                 "dhcpv4_options": names.dhcp_options(spec.network) if network.dhcp and not spec.holders else None,
                 **(
                     {"dhcpv6_options": None if spec.holders else _dhcpv6(spec.network, network)}

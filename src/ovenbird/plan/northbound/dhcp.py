@@ -7,7 +7,7 @@ ovn-northd lets DHCP replies pass above all ACLs, and recognizes them only by th
 import re
 from collections.abc import Iterator
 
-from ovenbird.model.addresses import derived_mac, gateway_address
+from ovenbird.model.addresses import derived_mac
 from ovenbird.model.objects.kinds import Declared, Network, Port, Router
 from ovenbird.plan.northbound.security_groups import ALLOWED, FORGED
 from ovenbird.plan.objects import names
@@ -29,11 +29,11 @@ def router_port_mac(network: Declared) -> str:
 def server_address(name: str, spec: Network) -> str:
     """Return the address at which clients renew their leases.
 
-    Without a router, the gateway address may be any machine's, or nobody's. The server then has a link-local address,
+    Without a default gateway, that address may be any machine's, or nobody's. The server then has a link-local address,
     which differs between networks so that a guest can be in several, and is clear of 169.254.169.254.
     """
-    if spec.router:
-        return gateway_address(spec.cidr, spec.gateway)
+    if spec.default_gateway:
+        return spec.default_gateway
     number = int(row_uuid("DHCP server", name)[:8], 16)
     return f"169.254.{1 + number % 63}.{1 + number // 63 % 254}"
 
@@ -47,7 +47,7 @@ def dhcp_options(network: Declared, spec: Network, router: Router | None, contex
         "server_mac": router_port_mac(network),
         "mtu": str(network_mtu(spec, router, context)),
     }
-    options |= {"router": server} if spec.router else {"classless_static_route": f"{{{server}/32,0.0.0.0}}"}
+    options |= {"router": server} if spec.default_gateway else {"classless_static_route": f"{{{server}/32,0.0.0.0}}"}
     if spec.domain:
         options["domain_name"] = f'"{spec.domain}"'  # ovn-northd requires the quotes
     if spec.dns:
@@ -79,7 +79,7 @@ def dhcp_rows(declared: Declared, spec: Network, router: Router | None, context:
     if uses_dhcpv6(spec):
         columns6 = {"cidr": spec.cidr6, "options": dhcpv6_options(declared, spec), **owner}
         yield NbRow("DHCP_Options", names.dhcpv6_options(declared.name), columns6, declared.key)
-    if spec.dhcp and not spec.router:
+    if spec.dhcp and not spec.default_gateway:
         yield _server_port(declared, spec)
     if spec.dhcp or uses_dhcpv6(spec):
         yield from _filter_rows(declared, spec)

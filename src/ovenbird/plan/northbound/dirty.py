@@ -21,6 +21,7 @@ from ovenbird.model.objects.kinds import (
 )
 from ovenbird.plan.northbound.migration import is_migrating
 from ovenbird.plan.northbound.virtual_ips import holder_keys
+from ovenbird.plan.objects.dns_names import named_networks
 from ovenbird.plan.objects.gateway_ports import gateway_port_count, has_edge_routers, is_pinned, router_of
 from ovenbird.plan.objects.index_terms import target_ports
 from ovenbird.plan.objects.inventory import InventoryView
@@ -30,7 +31,7 @@ from ovenbird.plan.objects.peers import prefixes_of, spread_of
 from ovenbird.plan.objects.port_settings import next_hop_ports
 from ovenbird.plan.objects.reachability import outgoing_router, router_between
 from ovenbird.plan.objects.rows import Placement
-from ovenbird.plan.objects.virtual_ips import balancers_in_group, balancers_of
+from ovenbird.plan.objects.virtual_ips import balancers_in_group, balancers_of, virtual_ips_of
 
 
 def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> frozenset[Key]:
@@ -50,10 +51,20 @@ def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> fro
         if before and after and _underlay_mtu(before) != _underlay_mtu(after):
             found.update(Key(kind, name) for kind in ("Network", "Router") for name in new.of_kind(kind))
         for view, state in ((old, before), (new, after)):
+            found.update(*(_name_owner(each, view) for each in (before, after) if each))
             if state:
                 dependents = set(_dependents(key, before, after, view))
                 found.update(dependents, _announcing_routers(dependents | {key}, view))
     return frozenset(found.union(*(_peer_dependents(group, old, new) for group in groups)))
+
+
+def _name_owner(declared: Declared, view: InventoryView) -> list[Key]:
+    """Return the network that has the DNS row with an object's names, if the networks of its router share them."""
+    spec = declared.spec
+    network = view.spec(Network, spec.network) if isinstance(spec, Port | LoadBalancer) else _network(declared)
+    if network is None or not (network.domain and network.router):
+        return []
+    return [each.key for each in named_networks(view, network.router)[:1]]
 
 
 def _groups_near(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterable[str]:
@@ -169,11 +180,11 @@ def _port_dependents(key: Key, before: Declared | None, after: Declared | None, 
     for port in (each.spec for each in (before, after) if each is not None and isinstance(each.spec, Port)):
         network = view.spec(Network, port.network)
         router = view.spec(Router, network.router) if network and network.router else None
-        is_shared = port.holders or any(user.kind == "Port" for user in view.users(key))
+        is_shared = port.holders or any(virtual_ips_of(key, view))
         if network and network.router and router and router.routes and has_edge_routers(router) and is_shared:
             yield Key("Router", network.router)  # it matches the ICMP errors of a next hop's holders
     if is_migrating(before) != is_migrating(after):  # the floating IPs of the virtual IPs that it may hold
-        yield from (each for user in view.users(key) if user.kind == "Port" for each in view.users(user))
+        yield from (each for user in virtual_ips_of(key, view) for each in view.users(user))
 
 
 def _external_dependents(key: Key, view: InventoryView) -> Iterator[Key]:

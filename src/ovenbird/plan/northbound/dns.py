@@ -16,6 +16,7 @@ from typing import Any
 from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.objects import names
+from ovenbird.plan.objects.dns_names import addresses_of, named_networks, names_in
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import groups_of
 from ovenbird.plan.objects.rows import OWNER, NbRow, Parent, row_uuid
@@ -36,14 +37,41 @@ def record_rows(
     """Yield the DNS row of a workload or load balancer. Each has its own, so that adding one changes no other row."""
     if domain is None:
         return
-    name = f"{declared.name}.{domain}"
-    records = {name: " ".join(addresses)} | {ip_address(address).reverse_pointer: name for address in addresses}
+    records = _records(f"{declared.name}.{domain}", addresses)
     yield NbRow(
         "DNS",
         row_uuid("DNS", declared.name if isinstance(spec, Port) else str(declared.key)),
         {"records": records, "external_ids": {OWNER: str(declared.key)}},
         declared.key,
         listed=frozenset((Parent("Logical_Switch", names.network_switch(spec.network), "dns_records"),)),
+    )
+
+
+def _records(name: str, addresses: Sequence[str]) -> dict[str, str]:
+    return {name: " ".join(addresses)} | {ip_address(address).reverse_pointer: name for address in addresses}
+
+
+def shared_record_rows(declared: Declared, spec: Network, inventory: InventoryView) -> Iterator[NbRow]:
+    """Yield the row with all names behind a router, if this is the first of several networks there with a domain.
+
+    Listing each port's own row on every switch would grow with the product of ports and networks. A switch with a
+    localnet port does not get this row, because it also answers physical machines.
+    """
+    networks = named_networks(inventory, spec.router) if spec.router else []
+    if not networks or networks[0].key != declared.key:
+        return
+    records: dict[str, str] = {}
+    for name, (first, *others) in names_in(networks, inventory).items():
+        # An older version may have accepted a name twice. It keeps its meaning in each of its own networks.
+        if not others and (addresses := addresses_of(first, inventory)):
+            records |= _records(name, addresses)
+    virtual = (each.name for each in networks if isinstance(each.spec, Network) and each.spec.physnet is None)
+    yield NbRow(
+        "DNS",
+        row_uuid("DNS", f"{declared.key} shared"),
+        {"records": records, "external_ids": {OWNER: str(declared.key)}},
+        declared.key,
+        listed=frozenset(Parent("Logical_Switch", names.network_switch(name), "dns_records") for name in virtual),
     )
 
 

@@ -115,6 +115,7 @@ WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
         "addresses",
         "port_security",
         "options",
+        "parent_name",
         "tag",
         "tag_request",
         "dhcpv4_options",

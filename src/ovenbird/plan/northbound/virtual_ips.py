@@ -11,6 +11,7 @@ from typing import Any
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.objects.kinds import Declared, Key, Port
 from ovenbird.plan.objects.inventory import InventoryView
+from ovenbird.plan.objects.virtual_ips import virtual_ips_of
 
 
 def holder_keys(declared: Declared | None) -> Iterator[Key]:
@@ -31,10 +32,9 @@ def virtual_columns(declared: Declared, spec: Port) -> dict[str, Any]:
 
 def held_addresses(port: Key, inventory: InventoryView) -> tuple[list[str], list[str]]:
     """Return the virtual IPs that a port may hold, and "MAC ADDRESS" for those that have their own MAC address."""
-    users = inventory.users(port)
-    if not users:  # true for nearly all ports
+    if not inventory.users(port):  # true for nearly all ports
         return [], []
-    found = (inventory.get(user) for user in sorted(users) if user.kind == "Port")
+    found = map(inventory.get, sorted(virtual_ips_of(port, inventory)))
     held = [each for each in found if each and each.assigned.address and isinstance(each.spec, Port)]
     own = [
         f"{each.assigned.mac} {each.assigned.address}" for each in held if isinstance(each.spec, Port) and each.spec.mac

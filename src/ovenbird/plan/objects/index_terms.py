@@ -38,8 +38,8 @@ def references(declared: Declared) -> tuple[Key, ...]:
             return (*((Key("Router", router),) if router else ()), *_groups(groups))
         case Router() as router:
             return tuple(Key("ExternalNetwork", gateway_port.network) for gateway_port in router.externals)
-        case Port(network=network, security_groups=groups, holders=holders):
-            return (Key("Network", network), *_groups(groups or ()), *(Key("Port", holder) for holder in holders))
+        case Port(network=network, security_groups=groups) as spec:
+            return (Key("Network", network), *_groups(groups or ()), *_carriers(spec))
         case SecurityGroup() as spec:
             return _groups(name for name in spec.referenced_groups if name != declared.name)
         case FloatingIP(network=network, port=port):
@@ -47,6 +47,11 @@ def references(declared: Declared) -> tuple[Key, ...]:
         case LoadBalancer(network=network) as spec:
             return (*_either_network(network), *(Key("Port", port) for port in target_ports(spec)))
     return ()
+
+
+def _carriers(spec: Port) -> tuple[Key, ...]:
+    """Return the ports whose workloads carry the packets of a virtual IP, or of a port in a trunk."""
+    return tuple(Key("Port", name) for name in ((spec.parent,) if spec.parent else spec.holders))
 
 
 def _either_network(name: str) -> tuple[Key, Key]:
@@ -115,8 +120,8 @@ def _terms_of_port(declared: Declared, spec: Port) -> list[Term]:
     if spec.security_groups:
         terms += [(GROUPED, space), *((USER, group) for group in _groups(spec.security_groups))]
         terms += [(MEMBER, group, space) for group in spec.security_groups]
-    if spec.holders:
-        terms += [(USER, Key("Port", holder)) for holder in spec.holders]
+    if spec.holders or spec.parent:
+        terms += [(USER, carrier) for carrier in _carriers(spec)]
     if mac := claimed_mac(declared):
         terms.append((MAC, mac))
     if address := declared.assigned.address or spec.address:
@@ -183,5 +188,5 @@ def translated_candidates(key: Key, old: Declared | None, new: Declared | None) 
         return {target for each in (old, new) if each for target in references(each) if target.kind == "Port"}
     if key.kind != "Port":
         return set()
-    holders = {name for each in (old, new) if each and isinstance(each.spec, Port) for name in each.spec.holders}
-    return {key, *(Key("Port", name) for name in holders)}
+    specs = (each.spec for each in (old, new) if each and isinstance(each.spec, Port))
+    return {key, *(carrier for spec in specs for carrier in _carriers(spec))}

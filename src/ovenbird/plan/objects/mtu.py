@@ -50,7 +50,7 @@ def is_bridged(router: Router | None) -> bool:
 
 def is_tunnelled(spec: Network, router: Router | None) -> bool:
     """Whether any traffic of a network that is attached to this router may pass through a Geneve tunnel."""
-    return spec.vlan is None or not (router is None or is_bridged(router))
+    return spec.physnet is None or not (router is None or is_bridged(router))
 
 
 def network_mtu(spec: Network, router: Router | None, context: CompileContext) -> int:

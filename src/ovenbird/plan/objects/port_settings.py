@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, fields
 from ipaddress import IPv4Network, IPv6Network
 from typing import Any, Self
 
-from ovenbird.model.addresses import gateway_address, parse_address, parse_subnet
+from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.ipv6 import address6_to_int, is_within
 from ovenbird.model.objects.kinds import Declared, Key, Network, Port, Route, Router
 from ovenbird.plan.objects.inventory import InventoryView
@@ -24,7 +24,7 @@ class PortSettings:
     address: str
     """The IPv4 address with its prefix length."""
     gateway: str
-    """"" if the network has no router."""
+    """"" if the network has no default gateway."""
     mtu: int
     """0 while the agent is changing the interface."""
     prefix6: str
@@ -66,7 +66,7 @@ def settings_for(port: Declared, network: Declared, router: Router | None, under
         network=network.name,
         mac=port.assigned.mac,
         address=f"{port.assigned.address}/{spec.cidr.partition('/')[2]}",
-        gateway=gateway_address(spec.cidr, spec.gateway) if spec.router else "",
+        gateway=spec.default_gateway,
         mtu=network_mtu(spec, router, CompileContext(underlay_mtu=underlay_mtu)),
         prefix6=spec.cidr6 or "",
     )

@@ -4,6 +4,7 @@ Floating IPs and load balancers depend on `router_between`. If there is no such 
 """
 
 from ovenbird.model.cluster import Host, Role
+from ovenbird.model.errors import Refused
 from ovenbird.model.objects.kinds import (
     Declared,
     ExternalNetwork,
@@ -60,13 +61,18 @@ def attachment_blocker(host: Host, port: str, inventory: InventoryView) -> tuple
     if spec and spec.holders:
         named = ", ".join(f"Port/{holder}" for holder in spec.holders)
         return f"Port/{port} is a virtual IP without a workload of its own", f"its address is held by {named}"
+    if spec and spec.parent:
+        why = f"it is VLAN {spec.vlan} on the interface of Port/{spec.parent}"
+        return f"Port/{port} is part of a trunk, without an interface of its own", why
     if spec and spec.hosts and host.name not in spec.hosts:
         return f"Port/{port} is not allowed on {host.name}", f"its 'hosts' are {', '.join(spec.hosts)}"
     network = inventory.spec(Network, spec.network) if spec else None
-    if spec is None or network is None or network.physnet is None:
-        return None
+    return _uplink_blocker(host, spec, network, inventory) if spec and network and network.physnet else None
+
+
+def _uplink_blocker(host: Host, spec: Port, network: Network, inventory: InventoryView) -> tuple[str, str] | None:
     if network.physnet not in host.uplinks:
-        why = f"Network/{spec.network} is VLAN {network.vlan} of {network.physnet}"
+        why = f"Network/{spec.network} is on {network.segment}"
         return f"{host.name} has no uplink to {network.physnet}", why
     router = inventory.spec(Router, network.router) if network.router else None
     if router is None or router.external is None or not is_bridged(router):
@@ -84,6 +90,16 @@ def attachment_blocker(host: Host, port: str, inventory: InventoryView) -> tuple
             f"{why}, so a standby gateway would send with the MAC address of the active one",
         )
     return None
+
+
+def require_attachable(host: Host, port: str, inventory: InventoryView) -> None:
+    """Raise Refused if a port cannot work on a host."""
+    if reason := attachment_blocker(host, port, inventory):
+        spec, hint = inventory.spec(Port, port), "choose another host, or change the configuration of this host"
+        if spec and (spec.holders or spec.parent):
+            hint = "attach those ports instead" if spec.holders else "attach that port instead"
+        message = f"Port/{port} cannot be attached to {host.name}: {reason[0]}"
+        raise Refused(message, code="unfit_host", subject=f"Port/{port}", evidence=reason[1], hint=hint)
 
 
 def uplinks_needed(inventory: InventoryView) -> dict[str, frozenset[str]]:

@@ -42,7 +42,8 @@ def current_holder(name: str, spec: Port, announced: Mapping[str, str]) -> str:
 
 def virtual_ips_of(port: Key, view: InventoryView) -> Iterator[Key]:
     """Yield the virtual IPs that a port may hold."""
-    return (user for user in view.users(port) if user.kind == "Port")
+    users = (user for user in view.users(port) if user.kind == "Port")
+    return (user for user in users if (spec := view.spec(Port, user.name)) and spec.holders)
 
 
 def balancers_of(port: Key, view: InventoryView) -> Iterator[Key]:

@@ -121,6 +121,8 @@ def not_balanced(flow: Flow, view: InventoryView, *, towards: str = "") -> DropR
     """Return why a packet for the network `towards` still has the address of a load balancer, or None."""
     if view.spec(ExternalNetwork, towards) and towards != external_of(flow.target, view):
         return None  # it reaches the load balancer through upstream routers
+    if (network := view.spec(Network, towards)) and network.untagged:
+        return None  # it reaches the load balancer over the physical network
     served, owners = listeners_at(flow.target, view), _external_owners(flow.target, view)
     is_routers = flow.protocol not in served and any(owner.kind == "Router" for owner in owners)
     return _not_served(flow, served) if served and not is_routers else None
@@ -130,5 +132,5 @@ def not_attached(name: str, spec: Port) -> DropReason:
     """Return the drop reason for a port without a workload."""
     if spec.holders:
         return not_held(Key("Port", name))
-    hint = f"`ovenbird port attach {name} --node HOST`"
+    hint = f"start the guest of Port/{spec.parent}" if spec.parent else f"`ovenbird port attach {name} --node HOST`"
     return DropReason("not_attached", f"Port/{name} is not attached to a host", hint)

@@ -131,7 +131,8 @@ def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
     for kind in ("Network", "ExternalNetwork"):
         for name, declared in view.of_kind(kind).items():
             space = Key(kind, name)
-            owners = [each for each in view.address_owners(space, number) if each.kind != "ExternalNetwork"]
+            is_upstream = kind == "ExternalNetwork" or _is_untagged(declared.spec)
+            owners = [each for each in view.address_owners(space, number) if not (is_upstream and each == space)]
             if not owners and ":" in address and is_in(address, declared.spec):
                 owners = list(_owners6(space, address, view))
             if owners:
@@ -162,7 +163,13 @@ def external_of(address: str, view: InventoryView) -> str:
 
 
 def _network_with(address: str, view: InventoryView) -> str:
-    return next((name for name, declared in view.of_kind("Network").items() if is_in(address, declared.spec)), "")
+    """Return the network whose ports are the only possible owners of an address, or ""."""
+    networks = (each for each in view.of_kind("Network").values() if not _is_untagged(each.spec))
+    return next((each.name for each in networks if is_in(address, each.spec)), "")
+
+
+def _is_untagged(spec: Spec) -> bool:
+    return isinstance(spec, Network) and spec.untagged
 
 
 def _refuse_unused(address: str, view: InventoryView) -> None:

@@ -154,12 +154,15 @@ def _lost_at_gateway(port: Declared, source: str, target: Endpoint, view: Invent
 def _first_hop(port: Declared, network: Declared, target: Endpoint, view: InventoryView) -> str | DropReason:
     """Return the MAC address to which a port sends a packet."""
     assert isinstance(network.spec, Network)
+    if _is_for_physical_machine(network, target.address, view):
+        return derived_mac("outside", target.address)
     if not is_in(target.address, network.spec):
         if network.spec.router is not None:
             return router_port_mac(network)
         cidr = network.spec.cidr6 if ":" in target.address else network.spec.cidr
         message = f"{network.key} has no router, so {port.key} can reach only addresses in {cidr}"
-        return DropReason("no_router", message, "set `router` on the Network")
+        field = "gateway" if network.spec.untagged else "router"
+        return DropReason("no_router", message, f"set `{field}` on the Network")
     owner = owner_in(network.name, target.address, view)
     is_proxied = bool(balancers_at(network.key, target.address, view))
     if owner is not None and (owner.kind == "Network" or is_proxied) and network.spec.router is not None:
@@ -176,6 +179,15 @@ def _first_hop(port: Declared, network: Declared, target: Endpoint, view: Invent
         )
     receiver = _workload(found, target.holder, view)
     return receiver if isinstance(receiver, DropReason) else receiver.assigned.mac
+
+
+def _is_for_physical_machine(network: Declared, address: str, view: InventoryView) -> bool:
+    """Return whether a workload in an untagged network sends a packet to a machine that OVN does not know."""
+    if not isinstance(network.spec, Network) or not network.spec.untagged:
+        return False
+    if is_in(address, network.spec):
+        return owner_in(network.name, address, view) in (None, network.key)
+    return ":" in address or bool(network.spec.gateway)  # IPv6 routers advertise themselves
 
 
 def routed_prefix(port: str, address: str, view: InventoryView) -> str:
@@ -215,7 +227,7 @@ def _from_outside(source: Endpoint, target: Endpoint, protocol: Protocol, view: 
 
 
 def _entry(target: Declared, address: str, view: InventoryView) -> tuple[str, str] | DropReason:
-    """Return the external network through which an object is reached, and the MAC address that answers for it."""
+    """Return the network through which an object is reached, and the MAC address that answers for it."""
     match target.spec:
         case FloatingIP(network=network, distributed=True):
             return network, target.assigned.mac
@@ -225,6 +237,8 @@ def _entry(target: Declared, address: str, view: InventoryView) -> tuple[str, st
             gateway_port = _gateway_port_for(network, target_ports(spec), view)
         case Router():
             gateway_port = _gateway_port_with(address, target, view)
+        case Port(network=name) if (own := view.spec(Network, name)) and own.untagged:
+            return name, target.assigned.mac
         case Port(network=name):
             gateway_port = _untranslated_gateway_port(address, name, view)
             if gateway_port is None:

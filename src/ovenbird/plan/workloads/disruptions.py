@@ -105,6 +105,8 @@ def _misplaced(change: Change, cluster: Cluster) -> PortDisruptions:
             change.key.name,
             PortDisruption(by=change.key, why="a port with 'holders' cannot have a workload of its own"),
         )
+    if (after.parent, after.vlan) != (before.parent, before.vlan):
+        yield change.key.name, PortDisruption(by=change.key, why="its 'parent' or 'vlan' would change")
     if after.hosts and after.hosts != before.hosts:
         # OVN blocks the port on its second host until a migration completes there.
         others = frozenset(host.name for host in cluster.hosts) - {after.hosts[0]}

@@ -51,13 +51,15 @@ class Evidence:
 
     def concerns(self, ports: Iterable[str]) -> bool:
         """Whether any of these ports is on the host."""
-        return any(port in self.bindings or port in self.attachments or port in self.strays for port in ports)
+        known = self.bindings, self.attachments, self.strays, self.report.dead
+        return any(port in each for port in ports for each in known)
 
 
 def workloads_on(seen: Evidence, inventory: InventoryView, needs: Mapping[str, frozenset[str]]) -> tuple[Workload, ...]:
     """Return a host's workloads by port; `needs`: declared port -> physical networks that its host must reach."""
     declared, found = inventory.of_kind("Port"), []
-    for port in sorted((seen.bindings.keys() - seen.report.stopped) | {*seen.attachments, *seen.strays}):
+    dead = (port for port in seen.report.dead if port in declared)
+    for port in sorted((seen.bindings.keys() - seen.report.stopped) | {*seen.attachments, *seen.strays, *dead}):
         binding = seen.bindings.get(port)
         if port in seen.attachments:
             kind = Kind.ATTACHMENT
@@ -88,6 +90,7 @@ def _evaluate(each: Workload, binding: Binding | None, seen: Evidence, inventory
         _blocked(each, binding)
         or _without_uplink(each, seen)
         or (_stray(each, binding, seen, inventory) if port in seen.strays else None)
+        or _dead(each, seen.report.dead, inventory)
         or (_wrong_mac(each, seen.macs[port].lower(), inventory) if port in seen.macs else None)
     )
     if found is None and each.kind is Kind.ATTACHMENT and port in seen.report.unattached:
@@ -143,6 +146,14 @@ def _stray(each: Workload, binding: Binding | None, seen: Evidence, inventory: I
         return None  # the report is older than SB
     detail = "its port is bound but not up" if binding else "ovn-controller has not bound its port"
     return _failed(each, Fault.UNBOUND, detail, f"see ovn-controller.log on {each.host}")
+
+
+def _dead(each: Workload, dead: Mapping[str, str], inventory: InventoryView) -> Workload | None:
+    spec = inventory.spec(Port, each.port) if dead else None
+    if each.state is State.FAILED or not (why := dead.get((spec and spec.parent) or each.port)):
+        return None
+    detail, _, cure = why.partition("; ")
+    return _failed(each, Fault.DEAD_INTERFACE, detail, cure)
 
 
 def _wrong_mac(each: Workload, mac: str, inventory: InventoryView) -> Workload | None:

@@ -12,7 +12,7 @@ class Kind(Enum):
     ATTACHMENT = "attachment"
     """By `ovenbird port attach`."""
     GUEST = "guest"
-    """By libvirt, Incus, LXC or a script; the port is declared, or does not exist."""
+    """By a hypervisor, a container engine or a script; the port is declared, or does not exist."""
     FOREIGN = "foreign"
     """Its port was created by another system, such as Neutron or Incus."""
 
@@ -41,11 +41,12 @@ class Fault(StrEnum):
     PORT_DELETED = "port_deleted"
     NO_PORT = "no_port"
     WRONG_MAC = "wrong_mac"
+    DEAD_INTERFACE = "dead_interface"
 
     @property
     def is_guest_error(self) -> bool:
         """Whether the cause is the guest's own configuration, which is a warning and does not affect health."""
-        return self in (Fault.NO_PORT, Fault.WRONG_MAC)
+        return self in (Fault.NO_PORT, Fault.WRONG_MAC, Fault.DEAD_INTERFACE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -87,7 +87,7 @@ _IGNORED6 = frozenset(
     ("server_id", "dhcpv6_stateless", "address_mode", "send_periodic", "max_interval", "mtu", "rdnss")
 )
 """Guests follow the next advertisement, or another option says the same."""
-_RENEWAL = f"renew their DHCP leases, which can otherwise take {DHCP_LEASE_S // 7200} hours"
+_RENEWAL = f"renew their DHCP leases, which can otherwise take {DHCP_LEASE_S // 7200} hours; restart containers"
 _BY_HAND = "configure them by hand, because DHCP will not"
 _RESTART = "restart their interfaces, because OVN never withdraws what it has advertised"
 

@@ -121,6 +121,26 @@ def test_other_networks_reach_a_dns_server_but_get_no_internal_names(zone: Site)
     )
 
 
+@pytest.mark.ci
+def test_networks_of_one_router_share_their_names_and_no_others(zone: Site) -> None:
+    beside = "{{kind: Network, name: beside, spec: {{cidr: 10.53.2.0/24, cidr6: 'fd00:53:2::/64', router: {}}}}}"
+    named = f", domain: beside.example, dns: [{OUTSIDE}]"
+    theirs = INTERNAL, query(NS, PTR), query("ns.zone.example", AAAA)
+    neighbor = query("neighbor.beside.example")
+
+    def answered_by(responder: str) -> dict[str, dict[Datagram, str]]:
+        cases = {"neighbor": theirs, "member": (neighbor,)}
+        return {who: {Datagram(OUTSIDE, 53, name): responder for name in names} for who, names in cases.items()}
+
+    try:
+        zone.apply(beside.format(f"r2{named}"))
+        expect(zone, answered_by("ovn") | {"outside": {Datagram(NS_FLOATING, 53, neighbor): "nobody"}})
+        zone.apply(beside.format(f"r3{named}"))
+        expect(zone, answered_by("server"))
+    finally:
+        zone.apply(beside.format("r2"))
+
+
 def test_workloads_with_groups_get_responses_from_ovn_and_from_servers(zone: Site) -> None:
     names = (INTERNAL, query("Member.ZONE.example"), query("shared.zone.example"), query("ns.zone.example", AAAA))
     servers = (OUTSIDE, NS, address6(zone, "ns"))

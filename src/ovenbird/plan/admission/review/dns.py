@@ -25,10 +25,10 @@ def domain_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
     if spec.physnet is not None:
         yield Concern(
             rule="dns.vlan",
-            message=f"OVN also answers queries for the names in {spec.domain} that arrive from VLAN {spec.vlan}, "
+            message=f"OVN also answers queries for the names in {spec.domain} that arrive from {spec.segment}, "
             "regardless of security groups",
             places=places,
-            hint="if a physical router is on this VLAN, block UDP port 53 to the workloads there, or remove 'domain'",
+            hint="if a physical router is there, block UDP port 53 to the workloads on it, or remove 'domain'",
         )
     is_isolated = spec.router is None and spec.physnet is None
     has_groups = spec.security_groups or site.view.grouped_ports(declared.key)

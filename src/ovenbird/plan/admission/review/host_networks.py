@@ -49,7 +49,7 @@ def network_of_hosts(declared: Declared, site: Site) -> Iterator[Concern]:
     if shared:
         message, field = f"{subnet} contains {shared[0]}", "cidr"
     elif not isinstance(spec, ExternalNetwork) and (user := site.host_vlans.get(f"{spec.physnet}:{spec.vlan}")):
-        message, field = f"VLAN {spec.vlan} of {spec.physnet} is that of {user}", "vlan"
+        message, field = f"{spec.segment} is that of {user}", "vlan"
     else:
         return
     yield Concern(

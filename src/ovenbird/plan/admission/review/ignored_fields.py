@@ -62,7 +62,7 @@ _IGNORED: Mapping[str, tuple[_Ignored, ...]] = {
         ),
         _Ignored(
             fields=("cidr6", "dhcp6", "dns6"),
-            when=lambda spec: spec.router is None,
+            when=lambda spec: spec.router is None and not spec.untagged,
             why="without a router, no router advertisements configure IPv6 in workloads",
             instead="set 'router', or configure the workloads by hand",
         ),
@@ -102,7 +102,7 @@ def _concern(what: str, why: str, hint: str, *places: FieldRef) -> Concern:
 
 def _gateway(key: Key, spec: Network, view: InventoryView) -> Iterator[Concern]:
     """Report a gateway without a router, unless its purpose is to free the first address for a port."""
-    if spec.gateway is None or spec.router is not None:
+    if spec.gateway is None or spec.default_gateway:
         return
     first = parse_subnet(spec.cidr).first
     ports = (view.spec(Port, owner.name) for owner in view.address_owners(key, first) if owner.kind == "Port")

@@ -49,6 +49,9 @@ def workload_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
         if workload.fault is Fault.NO_PORT:
             message = f"a guest on {host} has no network: it is plugged in as {port}, but no Port has that name"
             yield warning("workload.no_port", port, message)
+        elif workload.fault is Fault.DEAD_INTERFACE:
+            message = f"the workload of {port} on {host} has no network: {workload.detail}"
+            yield warning("workload.dead_interface", port, message, Remedy(workload.hint))
         elif workload.fault is Fault.WRONG_MAC:
             message = f"Port/{port} on {host}: {workload.detail}"
             yield warning("workload.wrong_mac", port, message, Remedy(workload.hint))
