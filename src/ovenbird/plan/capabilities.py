@@ -67,6 +67,11 @@ class Capabilities:
         return self.is_at_least("25.03")
 
     @property
+    def migrates_trunks(self) -> bool:
+        """Whether the ports in a trunk follow the `requested-chassis` of their parent."""
+        return self.is_at_least("25.03")
+
+    @property
     def recirculates_nat_more_often(self) -> bool:
         """Whether a distributed router's NAT alone can reach the userspace datapath's limit. Measured on 25.03."""
         return self.is_at_least("25.03")

@@ -6,8 +6,10 @@ import pytest
 from tests.core.admission.admission_support import BASE, applied, ask, refused, the
 
 from ovenbird.model.errors import Refused
+from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Key
-from ovenbird.plan.admission.admit import admit_delete
+from ovenbird.plan.admission.admit import admit, admit_delete
+from ovenbird.plan.objects.inventory import Inventory
 
 
 def manifest(*objects: str) -> str:
@@ -16,7 +18,8 @@ def manifest(*objects: str) -> str:
     return "\n---\n".join(f"{{kind: {kind}, name: {name}, spec: {{{fields}}}}}" for kind, name, fields in parts)
 
 
-CHILD = "Port sub network: blue, parent: vm1, vlan: 5"
+CHILD = "Port sub network: blue, parent: vm1, vlan: 5, address: 192.168.1.77"
+ECMP = "[{to: 10.5.0.0/16, via: 192.168.1.11}, {to: 10.5.0.0/16, via: 192.168.1.77}]"
 LAN = "Network lan physnet: ext, untagged: true, cidr: 172.16.0.0/24, gateway: 172.16.0.254"
 DIRECT = "Port direct network: lan, address: 172.16.0.50"
 NAMED = "router: r1, dns: [10.9.9.9], domain"
@@ -46,6 +49,8 @@ BALANCER = "LoadBalancer vm1 network: green, ports: [{port: 80, targets: [{port:
         ("Port x network: lan, address: 172.16.0.105", "is in the pool of ExternalNetwork/public"),
         ("Router x external: {network: public, address: 172.16.0.50}", "is used by both Port/direct and Router/x"),
         ("ExternalNetwork public physnet: ext, cidr: 172.16.0.0/24", "is in the pool of ExternalNetwork/public"),
+        ("Port vm1 network: blue, address: 192.168.1.11, hosts: [h1, h2]", "both hosts claim the ports in a trunk"),
+        (f"Router r1 external: {{network: public}}, routes: {ECMP}", "Port/sub is in a trunk and cannot be probed"),
         (BALANCER, "Port/vm1 and LoadBalancer/vm1 would both have the DNS name vm1.shop.example"),
         ("Port a network: red", "would both have the DNS name a.vm1.shop.example"),
     ],
@@ -72,3 +77,12 @@ def test_clash_that_an_older_version_has_accepted_blocks_no_other_change() -> No
     green = the(base, "Network", "green")
     base.put(replace(green, spec=green.spec.model_copy(update={"domain": "shop.example"})))
     assert ask(base, manifest("Port new network: green")).effective
+
+
+def test_clash_that_an_older_version_has_accepted_is_restored_with_a_warning() -> None:
+    base = applied(BASE, manifest(NAMES[0], NAMES[1].replace("shop", "other"), BALANCER))
+    green = the(base, "Network", "green")
+    base.put(replace(green, spec=green.spec.model_copy(update={"domain": "shop.example"})))
+    backup = [Document(each.kind, each.name, each.spec, was=each) for each in base]
+    restored = admit(Inventory(), backup, physnets=frozenset({"ext", "dmz"}), underlay_mtu=1500, revision=1)
+    assert any("would both have" in each.message for each in restored.warnings)

@@ -24,7 +24,7 @@ from ovenbird.plan.workloads.containers import ContainerRequest
 
 type Message = Mapping[str, Any]
 
-_NOTHING_TO_DO = "Leave", "DiscoverNew", "DiscoverDelete", "RevokeExternalConnectivity"
+_NOTHING_TO_DO = "Leave", "DiscoverNew", "DiscoverDelete", "ProgramExternalConnectivity", "RevokeExternalConnectivity"
 _FIXED: Mapping[str, Message] = {
     "Plugin.Activate": {"Implements": ["NetworkDriver"]},
     "NetworkDriver.GetCapabilities": {"Scope": "local", "ConnectivityScope": "global"},
@@ -59,7 +59,6 @@ class DockerDriver:
             "NetworkDriver.CreateEndpoint": self._create_endpoint,
             "NetworkDriver.DeleteEndpoint": self._delete_endpoint,
             "NetworkDriver.Join": self._join,
-            "NetworkDriver.ProgramExternalConnectivity": _refuse_published_ports,
         }
         return [Route(f"/{name}", partial(_respond, call), methods=["POST"]) for name, call in calls.items()]
 
@@ -80,6 +79,7 @@ class DockerDriver:
         return {}
 
     async def _create_endpoint(self, asked: Message) -> Message:
+        _refuse_published_ports(asked)  # later, Docker would not restore a running container's default route
         network = self._networks.get(asked["NetworkID"], DockerNetwork())
         if not (port := (asked.get("Options") or {}).get("port") or network.port):
             hint = "name it: --network name=NETWORK,driver-opt=port=PORT; see `ovenbird docs containers#docker`"
@@ -111,11 +111,10 @@ async def _fixed(reply: Message, _asked: Message) -> Message:
     return reply
 
 
-async def _refuse_published_ports(asked: Message) -> Message:
+def _refuse_published_ports(asked: Message) -> None:
     if (asked.get("Options") or {}).get("com.docker.network.portmap"):
         hint = "remove --publish, and declare a LoadBalancer or a FloatingIP instead"
         raise UserError("the host is not in the container's network, so it cannot publish ports", hint=hint)
-    return {}
 
 
 async def _respond(call: Callable[[Message], Awaitable[Message]], request: Request) -> Response:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from ovenbird.controller.reconcile.worklist import Batch
 from ovenbird.model.objects.kinds import Key
 
-PART = 400
+PART = 250
 """The number of new ports that NB takes in within about 0.1 s."""
 
 

@@ -13,6 +13,7 @@ from ovenbird.plan.northbound.bfd_watch import BFD_WATCH
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 from ovenbird.plan.northbound.earlier_orders import EARLIER_ORDERS
+from ovenbird.plan.objects.dns_names import shared_name_count
 from ovenbird.plan.objects.rows import Plan
 
 
@@ -52,6 +53,11 @@ class Planner:
         whole = self.plan_to_write(batch.owners)
         repairs = self.plan(batch.suspects) if whole and batch.suspects else Plan()
         return Plans(whole, repairs, [key for key in sorted(batch.suspects) if self.plan((key,))] if repairs else [])
+
+    def size(self, batch: Batch) -> int:
+        """Return the number of objects that are read to plan a batch."""
+        networks = (key for key in batch.owners if key.kind == "Network")
+        return len(batch.owners) + sum(shared_name_count(key, self.store.inventory) for key in networks)
 
     def is_established(self, key: Key) -> bool:
         """Return whether an object is both declared and in NB."""

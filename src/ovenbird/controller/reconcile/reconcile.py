@@ -273,7 +273,7 @@ class Reconciler:
 
     def _placement_alone(self, batch: Batch, *, is_moving: bool) -> Batch | None:
         """Return the part of a large batch that moves routers, if it is to be written first."""
-        if len(batch.owners) < LARGE_BATCH:
+        if self._planner.size(batch) < LARGE_BATCH:
             return None
         moved = frozenset(filter(self._planner.is_established, batch.placed))
         # An edited router needs the rows of its dependents, such as the policy that protects its security groups.
@@ -344,7 +344,7 @@ class Reconciler:
             self._woken.set()  # for whatever has happened meanwhile
 
     async def _plans(self, batch: Batch, planned: Placement, *, may_fork: bool) -> Plans:
-        if len(batch.owners) < LARGE_BATCH:
+        if self._planner.size(batch) < LARGE_BATCH:
             return self._planner.plans(batch)
         plans = None
         if may_fork and self._restarts < MAX_RESTARTS:

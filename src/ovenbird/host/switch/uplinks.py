@@ -66,11 +66,16 @@ def _in_other_bridges(replica: Replica) -> frozenset[str]:
 
 
 def own_vlans(replica: Replica | None, host: Host) -> dict[str, str]:
-    """Return each `PHYSNET:VLAN` of the uplinks in which the host itself has an interface, with that interface."""
+    """Return each `PHYSNET:VLAN` of the uplinks in which the host itself has an interface, with that interface.
+
+    The untagged part of an uplink is VLAN 0.
+    """
     tagged = [port for port in _tagged_ports(replica) if first_address(port[0])] if replica is not None else []
+    bridges = map(host.bridge, host.uplinks)
+    untagged = [(bridge, 0, bridge) for bridge in bridges if first_address(bridge)]
     return {
         f"{physnet}:{vlan}": interface
-        for interface, vlan, parent in (*tagged, *linux_vlans())
+        for interface, vlan, parent in (*untagged, *tagged, *linux_vlans())
         for physnet, uplink in host.uplinks.items()
         if parent in (uplink, host.bridge(physnet))
     }

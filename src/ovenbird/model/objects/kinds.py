@@ -397,8 +397,8 @@ class Port(Spec):
         if (self.parent is None) != (self.vlan is None):
             given, missing = ("vlan", "parent") if self.parent is None else ("parent", "vlan")
             raise ValueError(f"{given} requires {missing}: a port in a trunk needs both a parent port and a VLAN ID")
-        if self.parent and (self.holders or self.hosts):
-            field = "holders" if self.holders else "hosts"
+        if self.parent and (self.holders or self.hosts or self.max_connections):
+            field = "holders" if self.holders else "hosts" if self.hosts else "max_connections"
             raise ValueError(f"parent cannot be combined with {field}: the port belongs to the guest of its parent")
         return self
 

@@ -50,12 +50,20 @@ def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> fro
         groups.update(_groups_near(key, before, after, new))
         if before and after and _underlay_mtu(before) != _underlay_mtu(after):
             found.update(Key(kind, name) for kind in ("Network", "Router") for name in new.of_kind(kind))
+        renamed = filter(None, (before, after)) if _name_inputs(before) != _name_inputs(after) else ()
+        found.update(*(_name_owner(each, view) for each in renamed for view in (old, new)))
         for view, state in ((old, before), (new, after)):
-            found.update(*(_name_owner(each, view) for each in (before, after) if each))
             if state:
                 dependents = set(_dependents(key, before, after, view))
                 found.update(dependents, _announcing_routers(dependents | {key}, view))
     return frozenset(found.union(*(_peer_dependents(group, old, new) for group in groups)))
+
+
+def _name_inputs(declared: Declared | None) -> object:
+    """Return what an object's records in internal DNS depend on."""
+    if declared is not None and isinstance(declared.spec, Port):
+        return declared.spec.network, declared.spec.holders, declared.spec.mac, declared.assigned
+    return declared
 
 
 def _name_owner(declared: Declared, view: InventoryView) -> list[Key]:

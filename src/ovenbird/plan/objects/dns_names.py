@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Mapping
 
-from ovenbird.model.objects.kinds import Declared, LoadBalancer, Network, Port
+from ovenbird.model.objects.kinds import Declared, Key, LoadBalancer, Network, Port
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.ipv6 import port_address6
 from ovenbird.plan.objects.load_balancers import own_addresses
@@ -17,6 +17,13 @@ def named_networks(view: InventoryView, router: str) -> list[Declared]:
 def _named_networks(view: InventoryView, router: str) -> list[Declared]:
     found = [each for each in view.networks_of(router) if isinstance(each.spec, Network) and each.spec.domain]
     return found if len(found) > 1 else []
+
+
+def shared_name_count(network: Key, view: InventoryView) -> int:
+    """Return the number of names behind a router if this network has the row with all of them, and otherwise 0."""
+    spec = view.spec(Network, network.name)
+    networks = named_networks(view, spec.router) if spec and spec.router and spec.domain else []
+    return sum(len(view.users(each.key)) for each in networks) if networks and networks[0].key == network else 0
 
 
 def names_in(networks: list[Declared], view: InventoryView) -> Mapping[str, list[Declared]]:

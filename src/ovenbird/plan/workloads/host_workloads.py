@@ -59,7 +59,10 @@ def workloads_on(seen: Evidence, inventory: InventoryView, needs: Mapping[str, f
     """Return a host's workloads by port; `needs`: declared port -> physical networks that its host must reach."""
     declared, found = inventory.of_kind("Port"), []
     dead = (port for port in seen.report.dead if port in declared)
-    for port in sorted((seen.bindings.keys() - seen.report.stopped) | {*seen.attachments, *seen.strays, *dead}):
+    running = seen.bindings.keys() - seen.report.stopped
+    if seen.report.stopped:
+        running = {port for port in running if _parent_of(port, inventory) not in seen.report.stopped}
+    for port in sorted(running | {*seen.attachments, *seen.strays, *dead}):
         binding = seen.bindings.get(port)
         if port in seen.attachments:
             kind = Kind.ATTACHMENT
@@ -72,6 +75,11 @@ def workloads_on(seen: Evidence, inventory: InventoryView, needs: Mapping[str, f
         each = Workload(port=port, host=seen.host.name, kind=kind, state=state, physnets=physnets)
         found.append(_evaluate(each, binding, seen, inventory))
     return tuple(found)
+
+
+def _parent_of(port: str, inventory: InventoryView) -> str | None:
+    spec = inventory.spec(Port, port)
+    return spec.parent if spec else None
 
 
 def _evaluate(each: Workload, binding: Binding | None, seen: Evidence, inventory: InventoryView) -> Workload:

@@ -130,6 +130,9 @@ def test_known_port_is_connected_without_the_databases_but_never_taken_from_anot
     assert call(boxes, "n2", "connect", "app", "two")["error"]["code"] == "store_unavailable"
     for port, namespace in zip(("app", "other"), NAMESPACES, strict=True):
         assert call(boxes, "n1", "connect", port, namespace)["forwards"] is False
+    host = boxes.lab.node("n1").address
+    shell(boxes, "n1", f"ip -n one route add {host} dev eth0; ip netns exec one ping -c1 -W1 {host} || true")
+    shell(boxes, "n1", f"! ip -n one neighbor show {host} | grep lladdr")  # the host's own stack must not answer
     heal(boxes.lab)
     boxes.lab.up()
     eventually_sync(lambda: ping(boxes.workload("vm3"), APP), within_s=60)

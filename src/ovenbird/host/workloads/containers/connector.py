@@ -12,13 +12,14 @@ import secrets
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.database import view_of
-from ovenbird.host.switch.link import has_interface, return_to_kernel, watch_links
+from ovenbird.host.switch.link import give_to_userspace, has_interface, return_to_kernel, watch_links
 from ovenbird.host.workloads.containers.holders import local_holder, remote_holder
 from ovenbird.host.workloads.containers.records import MARK, Link, Records
 from ovenbird.host.workloads.declared_port import read_port
@@ -69,8 +70,6 @@ class Connector:
     """The containers of one chassis."""
 
     def __init__(self, host: Host, chassis: Chassis, layout: Layout, declared: Client, southbound: Client) -> None:
-        self.refused: dict[str, str] = {}
-        """Port -> why its container, which started without the databases, gets no network."""
         self._host = host
         self._chassis = chassis
         self._declared = declared
@@ -82,6 +81,11 @@ class Connector:
         """By port: when an interface was prepared that its engine has not taken yet."""
         self._started_s = time.monotonic()
         self._changed = asyncio.Event()
+
+    @property
+    def refused(self) -> dict[str, str]:
+        """Port -> why its container, which started without the databases, gets no network."""
+        return {link.port: link.refusal for link in self._links.values() if link.refusal}
 
     def link_of(self, owner: str) -> Link | None:
         """Return the link of an engine's endpoint."""
@@ -117,7 +121,7 @@ class Connector:
             async with self._lock(request.port):
                 await self._maintain(request.port)
                 link = self._links.get(request.port)
-                if link and link.owner == owner and is_admin_up(link.host_end) and request.port not in self.refused:
+                if link and link.owner == owner and is_admin_up(link.host_end) and not link.refusal:
                     return await self._repeat(request, link)
                 return await self._connect_anew(request, owner, namespace)
         finally:
@@ -197,6 +201,8 @@ class Connector:
             await veth.create(link.settings.link, is_userspace=self._chassis.datapath is Datapath.NETDEV)
             for address, gateway in link.settings.addresses.items() if namespace else ():
                 await veth.add_address(address, gateway)
+            if not may_plug:
+                await give_to_userspace(link.host_end)  # outside br-int, it would reach the host's own services
             await veth.set_up()
         except CommandFailed as error:
             hint = f"check that it is a network namespace, has no {link.inner} yet, and allows the port's IP versions"
@@ -232,9 +238,8 @@ class Connector:
     async def _remove(self, link: Link) -> None:
         await self._unplug(link.host_end)
         await delete_veth(link.host_end)
-        if self._chassis.datapath is Datapath.NETDEV:
-            await return_to_kernel(link.host_end)
-        for by_port in (self._links, self.refused, self._prepared_s):
+        await return_to_kernel(link.host_end)
+        for by_port in (self._links, self._prepared_s):
             by_port.pop(link.port, None)
         _log.info(DISCONNECTED, extra={"port": link.port, "interface": link.host_end})
 
@@ -274,7 +279,7 @@ class Connector:
             await wait_event(self._changed, RETRY_S if is_due else None)
 
     def _is_waiting(self, link: Link) -> bool:
-        return not self._is_plugged(link) and link.port not in self.refused
+        return not self._is_plugged(link) and not link.refusal
 
     async def _maintain(self, port: str) -> None:
         if (link := self._links.get(port)) is None:
@@ -294,13 +299,19 @@ class Connector:
         request = ContainerRequest(port=link.port, network=old.network, mac=old.mac, addresses=(old.address,))
         try:
             if link.port not in self._chassis.ports_in_copy:
-                await self._confirmed_settings(request)
+                settings = await self._confirmed_settings(request)
+                with suppress(OSError):
+                    self._known[link.port] = settings
+            if self._chassis.datapath is not Datapath.NETDEV:
+                await return_to_kernel(link.host_end)
             self._chassis.ports.attach(link.switch_port)
         except OvsdbError:
             pass
         except OvenbirdError as error:
             why = error.message.replace(";", ",")
-            self.refused[link.port] = f"its container started without the databases, but {why}; restart or stop it"
+            refusal = f"its container started without the databases, but {why}; restart or stop it"
+            with suppress(OSError):  # it is then refused again
+                self._links[link.port] = replace(link, refusal=refusal)
             self._chassis.news.set()
             _log.warning(NOT_CONNECTED, extra={"port": link.port, "error": error.message})
 

@@ -30,6 +30,8 @@ class Link:
     settings: ContainerSettings
     is_handed_over: bool = False
     """Whether the engine itself moves the inner end from the host into the container, and back."""
+    refusal: str = ""
+    """Why it will never be added to br-int."""
 
     @property
     def switch_port(self) -> WantedPort:

@@ -45,4 +45,5 @@ def _refuse(name: str, owners: list[Declared], found: Findings) -> None:
     keys = sorted((each.key for each in owners), reverse=True)
     domains = (FieldRef(Key("Network", _network_of(each)), ("domain",)) for each in owners)
     message = f"{keys[0]} and {keys[1]} would both have the DNS name {name}"
-    found.problem(message, *found.latest_first(*map(FieldRef, keys)), *domains, hint="rename one of them")
+    record = found.warn if found.is_restore else found.problem
+    record(message, *found.latest_first(*map(FieldRef, keys)), *domains, hint="rename one of them")

@@ -48,8 +48,8 @@ def network_of_hosts(declared: Declared, site: Site) -> Iterator[Concern]:
     ]
     if shared:
         message, field = f"{subnet} contains {shared[0]}", "cidr"
-    elif not isinstance(spec, ExternalNetwork) and (user := site.host_vlans.get(f"{spec.physnet}:{spec.vlan}")):
-        message, field = f"{spec.segment} is that of {user}", "vlan"
+    elif not isinstance(spec, ExternalNetwork) and (user := site.host_vlans.get(f"{spec.physnet}:{spec.vlan or 0}")):
+        message, field = f"{spec.segment} is that of {user}", "vlan" if spec.vlan else "untagged"
     else:
         return
     yield Concern(

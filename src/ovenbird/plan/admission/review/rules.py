@@ -24,6 +24,7 @@ from ovenbird.plan.admission.review.paths import (
 )
 from ovenbird.plan.admission.review.routes import route_concerns
 from ovenbird.plan.admission.review.targets import balancers_filtered_by, blocked_targets
+from ovenbird.plan.admission.review.trunks import next_hops_in_trunks, trunk_concerns
 from ovenbird.plan.admission.review.virtual_ips import (
     differing_holders,
     ignored_settings,
@@ -45,8 +46,15 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
         address_of_foreign_port,
         network_of_hosts,
     ),
-    "Router": (ignored_fields, route_concerns, address_of_host, address_of_foreign_port),
-    "Port": (ignored_settings, differing_holders, migration_without_tls, address_of_host, address_of_foreign_port),
+    "Router": (ignored_fields, route_concerns, next_hops_in_trunks, address_of_host, address_of_foreign_port),
+    "Port": (
+        ignored_settings,
+        differing_holders,
+        migration_without_tls,
+        trunk_concerns,
+        address_of_host,
+        address_of_foreign_port,
+    ),
     "FloatingIP": (ipv6_to_virtual_ip, stateless_path_mtu, address_of_host, address_of_foreign_port),
     "LoadBalancer": (ipv6_to_virtual_ip, address_of_host, address_of_foreign_port, balancer_in_vlan, blocked_targets),
 }
