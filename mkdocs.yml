@@ -70,6 +70,7 @@ nav:
       - Revert a central host: how-to/revert-host.md
       - Host networking: how-to/host-network.md
       - Automated installation: how-to/automation.md
+      - Keep networks in git: how-to/git.md
       - Gateway maintenance: how-to/gateway-maintenance.md
       - Database maintenance: how-to/database-maintenance.md
       - Maintenance mode: how-to/maintenance-mode.md

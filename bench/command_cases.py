@@ -14,6 +14,7 @@ UNTIMED = {
     **dict.fromkeys(("lab", "drill"), "they build labs, which `bench.lab_up` times"),
     **dict.fromkeys(("init", "join", "host reset", "host uninstall", "host witness", "host fencing"), _NO_SITE),
     **dict.fromkeys(("login", "context", "docs", "example", "completion", "port exec", "port shell"), _NO_SITE),
+    **dict.fromkeys(("port connect", "port disconnect"), "tests/hosts/test_engines.py times them through the engines"),
     **dict.fromkeys(("host add", "host replace", "access add", "access remove", "upgrade host"), _ONE_ROUTE),
     **dict.fromkeys(("db acknowledge", "db convert", "db move-leader", "db restart", "ipsec"), _ONE_ROUTE),
     **dict.fromkeys((f"client {name}" for name in ("add", "confirm", "remove", "renew", "set", "show")), _ONE_ROUTE),
@@ -53,7 +54,12 @@ COMMANDS = (
     Command("", prefix=f"{_TAB} COMP_WORDS='ovenbird describe port r0' COMP_CWORD=3"),
     Command("get", "-o yaml"),
     Command("describe", "router r0"),
-    *(Command(name, f"-f {MANIFEST}") for name in ("plan", "apply")),
+    *(Command(name, f"-f {MANIFEST}") for name in ("validate", "plan", "apply")),
+    Command("apply", f"-f {MANIFEST} --set site"),
+    Command(
+        "plan", f"-f {MANIFEST} --set site --prune", peer=f"ovenbird plan -f {MANIFEST} --set site", most_to_peer=1.5
+    ),
+    Command("apply", f"-f {MANIFEST} --take-over"),
     Command("delete", f"port {port_name(0, 4)} --dry-run"),
     Command("rollback", "1 --dry-run --force"),
     Command("check connectivity", f"{_PORT} {_OTHER}"),

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from tests import automation_tools
 from tests.cache import CHECKOUT
 from tests.hosts import (
     containers_support,
@@ -54,7 +55,13 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
     "adoption take_over": lambda _: _host("trixie"),
     "adoption_clouds incus_ovn neutron": lambda _: (build(), foreign_routers.root()),
     "containers": lambda _: _host("trixie", *containers_support.PACKAGES),
-    "conversion failover_times manual pacemaker production_layout": lambda _: _pair("bookworm"),
+    "ansible": lambda _: (
+        _host("trixie"),
+        root_with_file("trixie", of_commit(LAST_RELEASE, "trixie")),
+        automation_tools.programs(),
+    ),
+    "conversion failover_times manual pacemaker": lambda _: _pair("bookworm"),
+    "production_layout": lambda _: (_pair("bookworm"), automation_tools.programs()),
     "debian13": lambda _: root_with_tools("trixie"),
     "engines": lambda _: _host("trixie", *engines_support.PACKAGES),
     "fencing two_hosts two_hosts_traffic": _pair,
@@ -82,6 +89,7 @@ _HOSTS: Mapping[str, Callable[[str], object]] = {
 NEEDS: Mapping[str, Callable[[str], object]] = {
     **{f"tests/hosts/test_{name}.py": need for names, need in _HOSTS.items() for name in names.split()},
     "tests/interfaces/monitoring/test_dashboard.py": lambda _: shutil.which("npm") and grafana_types(),
+    "tests/interfaces/access/test_automation.py": lambda _: automation_tools.programs(),
     "tests/interfaces/manual/test_site.py": lambda _: _install_mkdocs(),
 }
 """Test file -> its preparation. That gets the Debian release in the test's parameters, or else that of `--release`."""

@@ -16,7 +16,7 @@ from ovenbird_lab.drill.guarantees.table import HOSTS, UPLINKS
 _PACEMAKER = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
 CI_PACKAGES = ("prometheus", "chromium", "chromium-driver", "curl", *_PACEMAKER)
 MACHINE_PACKAGES = ("debootstrap", "systemd-container")
-HOST_PACKAGES = (*MACHINE_PACKAGES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "ansible-core", "curl", "gnupg")
+HOST_PACKAGES = (*MACHINE_PACKAGES, "openipmi", "haproxy", "lintian", "dnsmasq-base", "curl", "gnupg")
 REFERENCE_OVN = "25.03"
 """The release of Debian 13, which new users install."""
 _CHEAP = ("tests/core/", "tests/ovsdb/", "tests/interfaces/", "tests/daemons/")
@@ -263,6 +263,7 @@ OTHERS = (
     _hosts("manual", "manual"),
     _hosts("tutorial", "tutorial"),
     _hosts("release", "release"),
+    _hosts("ansible", "ansible"),
     _hosts("access", "access debian_service machine priority"),
     _hosts("recovery", "databases reset"),
     _hosts("network", "host_network_address host_network_boot"),

@@ -16,7 +16,7 @@ from ovenbird.api.app import calls_of, network_only_calls
 from ovenbird.api.http.calls import Call
 from ovenbird.api.http.replies import DryRun, Force
 from ovenbird.api.monitoring.monitors import Monitors
-from ovenbird.api.openapi import openapi_document
+from ovenbird.api.openapi import OpenApiDocument, openapi_document
 from ovenbird.api.operations.operations import Wait
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.controller.service import ControllerService
@@ -61,9 +61,14 @@ def every_call() -> list[Call]:
     ]
 
 
+def document() -> OpenApiDocument:
+    """Return the OpenAPI document, as a central host serves it."""
+    return openapi_document(every_call())
+
+
 def page() -> str:
     """Return the whole page."""
-    document = openapi_document(every_call())
+    document = openapi_document(every_call(), types_specs=False)  # the manual has a page for the specs
     prefixes = [(heading, prefix) for heading, words in SECTIONS.items() for prefix in words.split()]
     sections: dict[str, list[tuple[int, str, Schema]]] = {heading: [] for heading in SECTIONS}
     for path, methods in document["paths"].items():

@@ -1,7 +1,8 @@
-"""Cuts a release, and builds its files: the sdist, the wheel, and an apt repository with the package."""
+"""Cuts a release, and builds its files: the Python and Debian packages, the Ansible collection and the API document."""
 
 import gzip
 import hashlib
+import json
 import re
 import shutil
 import subprocess
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import click
 from hatchling.builders.sdist import SdistBuilder
-from tools import interpreter, libraries, package, version
+from tools import api_reference, collection, interpreter, libraries, package, version
 from tools.version import CHECKOUT
 
 CHECKSUMS, KEY_FILE = "SHA256SUMS", "ovenbird.asc"
@@ -76,7 +77,11 @@ def _build(files: Path, work: Path, key: str | None) -> None:
     list(SdistBuilder(str(CHECKOUT)).build(directory=str(files), versions=["standard"]))
     wheel = package.build_wheel(files)
     (files / "apt").mkdir()
-    _index(Path(shutil.move(package.build_package(wheel, work), files / "apt")), key)
+    index_repository(Path(shutil.move(package.build_package(wheel, work), files / "apt")), key)
+    collection.build(files)
+    document = api_reference.document()
+    document["info"]["version"] = version.build_version()
+    (files / "openapi.json").write_text(json.dumps(document, indent=1))
     bundled = (f"{name} {number}\n" for name, number in libraries.versions(libraries.installed()))
     (files / "bundled-libraries.txt").write_text("".join(bundled))
     if key is not None:
@@ -87,7 +92,7 @@ def _build(files: Path, work: Path, key: str | None) -> None:
         _gpg("--local-user", key, "--armor", "--detach-sign", files / CHECKSUMS)
 
 
-def _index(deb: Path, key: str | None) -> None:
+def index_repository(deb: Path, key: str | None) -> None:
     """Make a package's directory a flat apt repository."""
     control = subprocess.run(["dpkg-deb", "--field", deb], stdout=subprocess.PIPE, text=True, check=True, timeout=60)
     text = f"{control.stdout}Filename: ./{deb.name}\nSize: {deb.stat().st_size}\nSHA256: {_sha256(deb)}\n"

@@ -20,7 +20,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 CHECKOUT = Path(__file__).resolve().parents[1]
 TIME_FORMAT = "%Y%m%d%H%M%S"
-_DIRECTORIES = ("src", "packaging", "docs", "examples", "tools")
+_DIRECTORIES = ("src", "packaging", "docs", "examples", "tools", "ansible")
 _FILES = (
     ".python-version",
     "pyproject.toml",

@@ -21,7 +21,8 @@ _ROOT_FILE_SYSTEM = r"""
 mkdir -p /var/lib/machines/web1 && cd /var/lib/machines/web1
 mkdir -p bin etc usr/lib www/cgi-bin && cp /bin/busybox bin && echo ID=small > etc/os-release
 for program in sh cat httpd ip nslookup ping wget; do ln -s busybox bin/$program; done
-printf '#!/bin/sh\ntrap exit TERM\ncat /sys/class/net/eth0/address > /www/index.html\n' > start
+printf '#!/bin/sh\ntrap exit TERM\nlink=$(ip link show eth0); link=${link#*ether }\n' > start
+echo 'echo ${link%% *} > /www/index.html' >> start
 printf 'httpd -f -p ${1:-80} -h /www & wait\n' >> start
 printf '#!/bin/sh\necho; wget -q -T 2 -O - http://db.shop.internal:5432/\n' > www/cgi-bin/db
 chmod +x start www/cgi-bin/db

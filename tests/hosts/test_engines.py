@@ -156,7 +156,7 @@ def test_containers_keep_running_while_the_agent_is_upgraded(site, engine, packa
 def test_compose_file_and_units_of_the_manual_work(site, engine, wires, macs):
     h1, h3 = site["h1"], site["h3"]
     h1.do(engine, "stop", "web1")
-    h3.path("/root/compose.yaml").write_text(block("yaml", "services:"))
+    h3.path("/root/compose.yaml").write_text(block("yaml", f"for {engine.capitalize()}"))
     socket = ("DOCKER_HOST=unix:///run/podman/podman.sock",) * (engine == "podman")
     compose = "env", *socket, "docker", "compose", "--file", "/root/compose.yaml"
     h3.do("systemctl", "start", f"{engine}.socket")
@@ -181,12 +181,12 @@ def test_compose_file_and_units_of_the_manual_work(site, engine, wires, macs):
     await_shop(site, wires, macs)
 
 
-@pytest.mark.parametrize("host", ["h1", "h2", "h3"])
-def test_shop_keeps_serving_through_a_power_cut_and_the_container_returns(site, wires, macs, host):
-    site[host].pull_the_plug()
-    await_servers(wires, {macs[port] for port in ("web1", "web2") if HOMES[port] != host}, within_s=30)
-    site[host].boot()
-    await_shop(site, wires, macs)
+def test_shop_keeps_serving_through_a_power_cut_of_each_host_and_its_container_returns(site, wires, macs):
+    for host, machine in site.machines.items():
+        machine.pull_the_plug()
+        await_servers(wires, {macs[port] for port in ("web1", "web2") if HOMES[port] != host}, within_s=30)
+        machine.boot()
+        await_shop(site, wires, macs)
 
 
 def test_containers_return_when_their_host_boots_long_before_the_databases(site, engine, wires, macs):

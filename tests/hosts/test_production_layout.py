@@ -1,8 +1,6 @@
 """Runs the commands of the page "Production layout" as written, and measures the four losses in its table."""
 
-import json
 import re
-import shlex
 import subprocess
 import time
 from collections.abc import Iterator
@@ -12,8 +10,8 @@ from pathlib import Path
 
 import pytest
 import yaml
-from tests.cache import CHECKOUT
 from tests.hosts import hand_built
+from tests.hosts.ansible_support import ControlNode
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import reboot
 from tests.hosts.manual import CENTRAL, Site, commands
@@ -283,23 +281,17 @@ def test_adoption_keeps_both_networks_and_checks_the_bond(package: Path, tmp_pat
 
 
 @pytest.mark.before("site")
-def test_ansible_example_installs_the_layout(package: Path, tmp_path: Path, switches: Wires) -> None:
-    site, hosts = Site(package, tmp_path, switches), {}
+def test_ansible_playbook_installs_the_layout(package: Path, tmp_path: Path, switches: Wires) -> None:
+    site = Site(package, tmp_path, switches)
+    control = ControlNode(tmp_path / "control", ovenbird_package=str(package), ovenbird_uplinks={"ext": "bond0"})
     try:
         site.install_new(*CENTRAL)
         site.follow(PAGE, NETWORK_STEP)
         for number, name in enumerate(CENTRAL, 1):
-            site[name].do("sh", "-c", "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")  # it has no mirror
-            ssh = tmp_path / f"ssh-{name}"
-            ssh.write_text(f'#!/bin/bash\nexec {shlex.join(site[name].command_prefix())} sh -c "${{@: -1}}"\n')
-            ssh.chmod(0o700)
-            hosts[name] = {"ansible_ssh_executable": str(ssh), "tunnel_address": f"10.0.1.{number}"}
-        shared = {"ansible_user": "root", "ansible_ssh_transfer_method": "piped", "uplinks": {"ext": "bond0"}}
-        (tmp_path / "hosts.json").write_text(json.dumps({"ovenbird": {"hosts": hosts, "vars": shared}}))
-        words = ["env", "LC_ALL=C.UTF-8", "ansible-playbook", "-i", tmp_path / "hosts.json"]
-        words += ["-e", f"package={package}", CHECKOUT / "examples/ansible/ovenbird.yaml"]
-        subprocess.run(words, stdin=subprocess.DEVNULL, check=True, timeout=600)
-        for name, host in hosts.items():
-            assert host["tunnel_address"] in site[name].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-encap-ip")
+            control.add(site[name], ovenbird_tunnel_address=f"10.0.1.{number}")
+        control.succeeds()
+        for name, host in control.hosts.items():
+            endpoint = site[name].do("ovs-vsctl", "get", "open", ".", "external_ids:ovn-encap-ip")
+            assert host["ovenbird_tunnel_address"] in endpoint
     finally:
         site.remove()

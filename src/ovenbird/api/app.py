@@ -257,9 +257,9 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     get = partial(Call, right=Permission.READ, timeout_s=READ_S)
     post = partial(Call, right=Permission.OPERATE, timeout_s=WRITE_S, method="POST")
     calls = [
-        post("/v1/apply", changes.apply),
+        post("/v1/apply", changes.apply, right=Permission.OBJECTS),
         post("/v1/restore", api.restore),
-        post("/v1/delete", changes.delete),
+        post("/v1/delete", changes.delete, right=Permission.OBJECTS),
         get("/v1/objects", api.objects),
         get(one, api.one_object),
         get("/v1/foreign/{kind}/{name}", api.foreign_object),
@@ -270,8 +270,8 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         get("/v1/status", api.status, timeout_s=DIAGNOSIS_S),
         get("/v1/attachments", api.attachments),
         get("/v1/guests", api.guests),
-        post("/v1/attachments", api.attach),
-        Call("/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
+        post("/v1/attachments", api.attach, right=Permission.OBJECTS),
+        Call("/v1/attachments/{port}", api.detach, Permission.OBJECTS, timeout_s=WRITE_S, method="DELETE"),
         get("/v1/gateways", api.gateways),
         get("/v1/gateways/history", api.gateway_history),
         post("/v1/gateways/drain", api.drain),

@@ -12,21 +12,22 @@ from starlette.requests import Request
 from ovenbird.api.hosts.endpoints import check_endpoints
 from ovenbird.api.http.boundary import JsonResponse
 from ovenbird.api.objects.address_conflicts import FreeAddresses
-from ovenbird.api.objects.objects import outcome_response, parse_files
+from ovenbird.api.objects.objects import outcome_response, without_host_passwords
 from ovenbird.api.objects.schemas import Apply, Delete, File, Outcome
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.event_log import current_requester
-from ovenbird.controller.store.proposals import ApplyOutcome, Guard
+from ovenbird.controller.store.event_log import current_requester, is_administrator
+from ovenbird.controller.store.proposals import ApplyOutcome, Guard, Intent
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.validation import Large
 from ovenbird.model.errors import Problem
 from ovenbird.model.layout import Layout
-from ovenbird.model.manifests.documents import Document
+from ovenbird.model.manifests.documents import Document, parse_files
 from ovenbird.model.objects.kinds import Key
 from ovenbird.operations.databases.raft_members import RaftMembers
 from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.workload_guards import guarded, reported_interfaces, with_workload_warnings
 from ovenbird.plan.admission.hosts import check_remote
+from ovenbird.plan.admission.ownership.sets import Claim
 from ovenbird.plan.objects.change import Admission
 from ovenbird.process.background import lane_of_change
 from ovenbird.process.forked import in_child
@@ -34,6 +35,8 @@ from ovenbird.process.forked import in_child
 LARGE_TEXT, LARGE_KEYS = 128 * 1024, 1000
 """A request with more characters of manifests, or more names, is validated in a child process."""
 MAX_PARSING_CHILDREN = 2
+MAX_MESSAGE = 150
+"""Half of an event's text, which also names the changes."""
 
 
 class Changes:
@@ -46,11 +49,12 @@ class Changes:
         self._parsing = asyncio.Semaphore(MAX_PARSING_CHILDREN)
 
     async def apply(self, request: Request, body: Apply) -> JsonResponse[Outcome]:
-        """Create or update the objects in manifests, all in one transaction."""
-        service, force = self._service, body.force
+        """Create or update the objects in manifests, and prune their set, all in one transaction."""
+        service, force, sees_passwords = self._service, body.force, is_administrator()
         quorum_warnings: tuple[Problem, ...] = ()
 
         def respond(outcome: ApplyOutcome) -> JsonResponse[Outcome]:
+            outcome = outcome if sees_passwords else without_host_passwords(outcome)
             return outcome_response(replace(outcome, warnings=(*outcome.warnings, *quorum_warnings)))
 
         def checked(guard: Guard | None) -> Guard:
@@ -62,11 +66,11 @@ class Changes:
             known, packed = await self._in_child(partial(_hosts_and_all, body.documents))
             documents = Large(partial(pickle.loads, packed), respond)
         else:
-            known = documents = await lane_of_change(dry_run=body.dry_run).run(parse_files, body.documents)
-        quorum_warnings = await self._members.check_roles(known, partial(service.store.apply, documents, dry_run=True))
-        interfaces = None if force else reported_interfaces(service)
-        apply = partial(service.store.apply, documents, dry_run=body.dry_run, interfaces=interfaces)
-        if not force:
+            known = documents = await lane_of_change(dry_run=body.dry_run).run(_parsed, body.documents)
+        apply = partial(service.store.apply, documents, dry_run=body.dry_run, intent=_intent(body))
+        quorum_warnings = await self._members.check_roles(known, partial(apply, dry_run=True))
+        apply = partial(apply, interfaces=None if force else reported_interfaces(service))
+        if not force and is_administrator():  # others must not make hosts send packets to addresses of their choice
             await check_endpoints(service, known, partial(apply, dry_run=True, guard=_authorized(None)))
         if not body.dry_run and (leaving := [host for _, host in self._members.losing_members(known)]):
             await apply(dry_run=True, guard=_authorized(None))
@@ -84,7 +88,7 @@ class Changes:
         def read() -> list[Key]:
             return [
                 *(Key(each.kind, each.name) for each in body.objects),
-                *(each.key for each in parse_files(body.documents)),
+                *(each.key for each in _parsed(body.documents)),
             ]
 
         keys: Sequence[Key] | Large[Key]
@@ -93,7 +97,8 @@ class Changes:
             keys = Large(partial(pickle.loads, packed), outcome_response)
         else:
             keys = await lane_of_change(dry_run=body.dry_run).run(read)
-        delete = partial(self._service.store.delete, keys, dry_run=body.dry_run, detach=body.detach)
+        claim = Claim(set=body.set or "", takes_over=body.take_over)
+        delete = partial(self._service.store.delete, keys, dry_run=body.dry_run, detach=body.detach, claim=claim)
         outcome = await guarded(self._service, lambda guard: delete(guard=guard), force=body.force)
         return await _response(outcome, outcome_response, dry_run=body.dry_run)
 
@@ -102,13 +107,27 @@ class Changes:
             return await in_child(parse)
 
 
+def _intent(body: Apply) -> Intent:
+    message = " ".join(body.message.split())
+    return Intent(
+        claim=Claim(set=body.set or "", prunes=body.prune, takes_over=body.take_over),
+        if_revision=body.if_revision,
+        message=message if len(message) <= MAX_MESSAGE else f"{message[: MAX_MESSAGE - 3]}...",
+        detach=body.detach,
+    )
+
+
+def _parsed(files: Sequence[File]) -> list[Document]:
+    return parse_files([(each.file, each.text) for each in files])
+
+
 def _is_large(files: Sequence[File]) -> bool:
     return sum(len(each.text) for each in files) > LARGE_TEXT
 
 
 def _hosts_and_all(files: Sequence[File]) -> tuple[list[Document], bytes]:
     """Return the hosts, whose checks need the agent's connections, and all documents packed for another child."""
-    documents = parse_files(files)
+    documents = _parsed(files)
     return [each for each in documents if each.kind == "Host"], pickle.dumps(documents)
 
 

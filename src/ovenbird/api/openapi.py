@@ -10,12 +10,21 @@ from itertools import pairwise
 from typing import Any, TypedDict
 
 from pydantic import TypeAdapter
-from pydantic.json_schema import CoreModeRef, CoreRef, DefsRef, GenerateJsonSchema, JsonSchemaMode, JsonSchemaValue
+from pydantic.json_schema import (
+    CoreModeRef,
+    CoreRef,
+    DefsRef,
+    GenerateJsonSchema,
+    JsonSchemaMode,
+    JsonSchemaValue,
+    models_json_schema,
+)
 from pydantic_core.core_schema import DataclassSchema, TypedDictSchema
 
 from ovenbird import __version__
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.model import errors
+from ovenbird.model.objects.kinds import KINDS
 from ovenbird.model.records.membership import Removal
 from ovenbird.model.replies import Failure, HealthCheck, Reply
 from ovenbird.plan.status import observation
@@ -44,6 +53,7 @@ class OpenApiDocument(Reply):
     paths: dict[str, Any]
 
 
+_SCHEMAS = "#/components/schemas/"
 _PARAMETER = re.compile(r"{(\w+)}")
 _REQUEST: JsonSchemaMode = "validation"
 _RESPONSE: JsonSchemaMode = "serialization"
@@ -80,7 +90,7 @@ class _Generator(GenerateJsonSchema):
         }
 
 
-def openapi_document(calls: Iterable[Call]) -> OpenApiDocument:
+def openapi_document(calls: Iterable[Call], *, types_specs: bool = True) -> OpenApiDocument:
     """Return the OpenAPI document for these endpoints. It takes a while: call it in a thread."""
     calls = list(calls)
     used: list[tuple[Any, JsonSchemaMode]] = [(Failure, _RESPONSE)]
@@ -88,13 +98,15 @@ def openapi_document(calls: Iterable[Call]) -> OpenApiDocument:
     used += [(call.response, _RESPONSE) for call in calls if not isinstance(call.response, str)]
     schemas, shared = TypeAdapter.json_schemas(
         [(model, mode, TypeAdapter(model)) for model, mode in dict.fromkeys(used)],
-        ref_template="#/components/schemas/{model}",
+        ref_template=f"{_SCHEMAS}{{model}}",
         schema_generator=_Generator,
     )
     paths: dict[str, dict[str, Any]] = {}
     for call in calls:
         method = min(call.methods or ()).lower()
-        paths.setdefault(call.path, {})[method] = _operation(call, schemas)
+        paths.setdefault(call.path, {})[method] = _names(method, call.path) | _operation(call, schemas)
+    if types_specs:
+        _type_specs(shared["$defs"])
     security = {"person": {"type": "http", "scheme": "bearer"}}
     return {
         "openapi": "3.1.0",
@@ -103,6 +115,22 @@ def openapi_document(calls: Iterable[Call]) -> OpenApiDocument:
         "security": [{"person": []}],
         "paths": paths,
     }
+
+
+def _type_specs(schemas: dict[str, Any]) -> None:
+    """Replace each reply that has a spec by one alternative for each kind."""
+    _, found = models_json_schema(
+        [(model, _REQUEST) for model in KINDS.values()], ref_template=f"{_SCHEMAS}{{model}}Spec"
+    )
+    schemas |= {f"{name}Spec": each | {"title": f"{name}Spec"} for name, each in found["$defs"].items()}
+    for reply, suffix in (("DeclaredObject", "Object"), ("ObjectDetails", "Details")):
+        for kind in KINDS if reply in schemas else ():
+            own = {"kind": {"type": "string", "const": kind}, "spec": {"$ref": f"{_SCHEMAS}{kind}Spec"}}
+            properties = schemas[reply]["properties"] | own
+            schemas[kind + suffix] = schemas[reply] | {"title": kind + suffix, "properties": properties}
+        if reply in schemas:
+            choices = [{"$ref": f"{_SCHEMAS}{kind}{suffix}"} for kind in KINDS]
+            schemas[reply] = {"description": schemas[reply]["description"], "oneOf": choices}
 
 
 def _with_docstrings(schema: JsonSchemaValue, cls: type) -> JsonSchemaValue:
@@ -128,6 +156,12 @@ def _field_docstrings(cls: type) -> dict[str, str]:
 def _class_body(cls: type) -> list[ast.stmt]:
     parsed = ast.parse(inspect.getsource(sys.modules[cls.__module__]))
     return next((each.body for each in parsed.body if isinstance(each, ast.ClassDef) and each.name == cls.__name__), [])
+
+
+def _names(method: str, path: str) -> dict[str, Any]:
+    """Return the names for generated clients. They follow from the path, and so are as stable as it is."""
+    words = re.findall(r"[a-z0-9]+", _PARAMETER.sub(r"by_\1", path.removeprefix("/v1")).lower())
+    return {"operationId": "_".join((method, *words)), "tags": words[:1] or ["page"]}
 
 
 def _operation(call: Call, schemas: Schemas) -> dict[str, Any]:

@@ -19,6 +19,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     "Networks and workloads": {
         "apply": Entry("ovenbird.cli.objects.apply:apply", "Create or update the objects in manifest files."),
         "plan": Entry("ovenbird.cli.objects.apply:plan", "Show what apply would change."),
+        "validate": Entry("ovenbird.cli.objects.validate:validate", "Check manifest files without a cluster."),
         "get": Entry("ovenbird.cli.objects.get:get", "List declared objects."),
         "describe": Entry("ovenbird.cli.objects.describe:describe", "Show the details and status of objects."),
         "delete": Entry("ovenbird.cli.objects.delete:delete", "Delete declared objects."),

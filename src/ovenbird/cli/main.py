@@ -144,8 +144,8 @@ def cli(
 ) -> None:
     """Run a highly available OVN network on Linux hosts.
 
-    Unless you pass --server, --lab or --context, commands use this host's API (/run/ovenbird/api.sock), or else the
-    cluster that you have logged in to, or else the only running lab.
+    Unless you pass --server, --lab or --context, commands use the login token in OVENBIRD_TOKEN, or else this host's
+    API (/run/ovenbird/api.sock), or else the cluster that you have logged in to, or else the only running lab.
     """
     if os.environ.get("NO_COLOR"):
         ctx.color = False

@@ -17,6 +17,7 @@ from tests.core.admission.admission_support import applied, ask
 from ovenbird.model.errors import UserError
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import CLUSTER_KINDS, KINDS, Key, Router
+from ovenbird.model.objects.metadata import METADATA
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import stored_concerns
@@ -211,6 +212,8 @@ def models_in(annotation: Any) -> list[type[BaseModel]]:
 
 def fields_of(model: type[BaseModel]) -> Iterator[tuple[str, str]]:
     for name, field in model.model_fields.items():
+        if name in METADATA:  # they are meant to have no effect
+            continue
         nested = models_in(field.annotation)
         yield from fields_of(nested[0]) if nested else [(model.__name__, field.alias or name)]
 

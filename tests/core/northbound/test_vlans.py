@@ -189,7 +189,7 @@ def test_workload_host_needs_the_uplinks_on_its_path():
     overlay, bridged = Inventory([PUBLIC, OVERLAY, RED, VM]), Inventory([PUBLIC, BRIDGED, RED, VM])
     assert attachment_blocker(host(Role.COMPUTE, ext="e2"), "vm", overlay) == (
         "h has no uplink to racks",
-        "Network/red is VLAN 201 of racks",
+        "Network/red is on VLAN 201 of racks",
     )
     assert attachment_blocker(racks, "vm", overlay) is None
     assert (attachment_blocker(racks, "vm", bridged) or ("",))[0] == "h has no uplink to ext"

@@ -9,30 +9,27 @@ import os
 import random
 import re
 import socket
-import ssl
 import stat
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from http.client import HTTPConnection, HTTPSConnection
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from tests.interfaces.central import Central, describe
+from tests.interfaces.access.users_support import asked, connected, every_call, token
+from tests.interfaces.central import Central
 from tests.interfaces.command import PROGRAM, Done, ovenbird
 from tests.interfaces.joining import write_keys
 from tests.waiting import eventually_sync
 
-from ovenbird.api.app import calls_of
 from ovenbird.api.hosts.join import make_join_app
 from ovenbird.api.http import auth, connections
 from ovenbird.api.http.calls import Call, Permission
-from ovenbird.api.monitoring.monitors import Monitors
 from ovenbird.api.remote_app import make_remote_app
-from ovenbird.api.status.status import StatusReporter
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
@@ -43,64 +40,6 @@ from ovenbird.pki.tokens import read_login
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 UNUSED = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.9"
 """An address where no central host listens."""
-
-
-def answers(address: str) -> bool:
-    with contextlib.suppress(ConnectionRefusedError), socket.create_connection((address, JOIN_PORT), timeout=10):
-        return True
-    return False
-
-
-@pytest.fixture(scope="module")
-def encrypted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Central]:
-    """A central host that also serves the API over TLS."""
-    directory, cluster = tmp_path_factory.mktemp("encrypted"), describe(1, name="blue")
-    keys = write_keys(directory / "keys", CertificateAuthority.new("blue"), "c1", cluster.hosts[0].address)
-    with Central(directory, cluster) as tier:
-        tier.start_api(cluster=replace(cluster, tls=str(keys)))
-        eventually_sync(lambda: answers(cluster.hosts[0].address), within_s=10)
-        yield tier
-
-
-@pytest.fixture
-def workstation(tmp_path: Path) -> Callable[..., Done]:
-    """Return a function that runs the CLI on a machine that is not part of a cluster."""
-
-    def run(*args: str, given: str = "", timeout_s: float = 60) -> Done:
-        own = {"XDG_CONFIG_HOME": str(tmp_path)}
-        return ovenbird(*args, given=given, env=own, timeout_s=timeout_s, sees_labs=False)
-
-    return run
-
-
-def token(tier: Central, name: str, role: str, *more: str) -> str:
-    printed = ovenbird("access", "add", name, "--role", role, *more, server=tier.socket())
-    assert printed.status == 0, printed
-    program, verb, word = printed.out.split()
-    assert (program, verb) == ("ovenbird", "login")
-    return word
-
-
-@contextlib.contextmanager
-def connected(tier: Central) -> Iterator[HTTPSConnection]:
-    """Connect to the central host over TLS."""
-    context = ssl.create_default_context(cafile=tier.directory / "keys" / KEY_FILES[0])
-    address = tier.cluster.hosts[0].address
-    with contextlib.closing(HTTPSConnection(address, JOIN_PORT, timeout=60, context=context)) as connection:
-        yield connection
-
-
-def asked(connection: HTTPSConnection, method: str, path: str, shown: str = "") -> int:
-    """Send a request with a token, and return the status."""
-    connection.request(method, path, headers={"Authorization": f"Bearer {shown}"} if shown else {})
-    response = connection.getresponse()
-    response.read()
-    return response.status
-
-
-def every_call(tier: Central) -> list[Call]:
-    service = ControllerService(tier.cluster, "c1")
-    return calls_of(service, Monitors(service, StatusReporter(service, tier.layout("c1"))))
 
 
 def test_every_endpoint_names_its_permission(running: Central) -> None:

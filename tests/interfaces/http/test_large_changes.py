@@ -4,8 +4,8 @@ import pytest
 from tests.interfaces.http.api_support import NETWORK, files, names
 
 from ovenbird.api import changes
-from ovenbird.api.objects import objects
 from ovenbird.model.errors import OvenbirdError, UserError
+from ovenbird.model.manifests import documents
 
 PADDING = "#" * changes.LARGE_TEXT
 PORT = "{kind: Port, name: vm2, spec: {network: blue, address: 192.168.1.12, port_security: false}}"
@@ -39,7 +39,7 @@ def test_plan_does_not_depend_on_the_size(api, path, texts):
 def test_large_changes_are_written_although_the_agent_never_parses_them(api, monkeypatch):
     api.post("/v1/apply", {"documents": files(NETWORK)})
     parsed = []
-    monkeypatch.setattr(changes, "parse_files", lambda given: parsed.append(given) or objects.parse_files(given))
+    monkeypatch.setattr(changes, "parse_files", lambda given: parsed.append(given) or documents.parse_files(given))
     planned = answer(api, "/v1/apply", NETWORK, PORT, PADDING, dry_run=True)
     applied = answer(api, "/v1/apply", NETWORK, PORT, PADDING)
     assert [each["action"] for each in applied["changes"]] == ["unchanged", "unchanged", "create"]
@@ -53,7 +53,7 @@ def test_large_changes_are_written_although_the_agent_never_parses_them(api, mon
 
 
 def test_too_many_objects_are_refused(api, monkeypatch):
-    monkeypatch.setattr(objects, "MAX_OBJECTS", 2)
+    monkeypatch.setattr(documents, "MAX_OBJECTS", 2)
     with pytest.raises(UserError, match="objects, the limit for one change"):
         api.post("/v1/apply", {"documents": files(NETWORK, PORT, PADDING)})
     assert not names(api)

@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 from typing import Annotated
 
+from pydantic import Field
 from starlette.requests import Request
 
 from ovenbird.api.http.calls import Call, Permission
@@ -17,7 +18,7 @@ from ovenbird.controller.store.records import AccessRecord
 from ovenbird.model.cluster import KEY_FILES, Cluster
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.explain import did_you_mean, name_hint
-from ovenbird.model.names import NAME_PATTERN
+from ovenbird.model.names import NAME_PATTERN, Name
 from ovenbird.model.records.users import Role
 from ovenbird.model.replies import Reply, one_of
 from ovenbird.pki.ca import fingerprint, pem_blocks
@@ -30,6 +31,8 @@ class Grant(Body):
     name: str
     role: Annotated[str, one_of(role.value for role in Role)]
     valid_s: int = 90 * 24 * 3600
+    sets: Annotated[list[Name], Field(max_length=100)] = Field(default_factory=list)
+    """If there are any, the user can change only the objects of these sets."""
 
 
 class User(Reply):
@@ -37,6 +40,7 @@ class User(Reply):
 
     name: str
     role: str
+    sets: list[str]
     created_s: int
     expires_s: int
 
@@ -101,7 +105,12 @@ class AccessHandlers:
         await self._ready()
         secret, now_s = new_secret(), int(time.time())
         record = AccessRecord(
-            name=name, role=role, secret=hash_secret(secret), created_s=now_s, expires_s=now_s + valid_s
+            name=name,
+            role=role,
+            secret=hash_secret(secret),
+            created_s=now_s,
+            expires_s=now_s + valid_s,
+            sets=frozenset(body.sets),
         )
         await self._store.write(lambda: users.grant(self._store.state, record))
         login = LoginToken(
@@ -174,7 +183,13 @@ def _central_addresses(cluster: Cluster) -> list[str]:
 
 def _access_json(access: AccessRecord) -> User:
     """Return an access record as JSON, without its secret."""
-    return {"name": access.name, "role": access.role, "created_s": access.created_s, "expires_s": access.expires_s}
+    return {
+        "name": access.name,
+        "role": access.role,
+        "sets": sorted(access.sets),
+        "created_s": access.created_s,
+        "expires_s": access.expires_s,
+    }
 
 
 def _trusted_cas(cluster: Cluster) -> str:

@@ -17,7 +17,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ovenbird.api.http.boundary import drain_body, error_response
-from ovenbird.api.http.calls import Call, Permission
+from ovenbird.api.http.calls import Call, Permission, new_token_hint, read_only
 from ovenbird.api.http.connections import PEER
 from ovenbird.api.http.monitor_token import (
     ADDRESS_BURST,
@@ -33,9 +33,10 @@ from ovenbird.client.remote import CONTEXT_HEADER
 from ovenbird.controller.store.event_log import Requester, current_requester
 from ovenbird.controller.store.records import AccessRecord
 from ovenbird.controller.store.store import Store
-from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
+from ovenbird.model.errors import OvenbirdError, Problem, Refused, Unavailable
 from ovenbird.model.records.users import Role
 from ovenbird.pki.tokens import hash_secret
+from ovenbird.plan.admission.ownership.limited_tokens import outside_sets
 
 ACCESS_REFUSED = "access.refused"
 USER_RATE, USER_BURST = 20.0, 100
@@ -69,11 +70,11 @@ class Authenticator:
         async def guarded(request: Request) -> Response:
             current_requester.set(None)
             try:
-                user = await self._authorize(request, call.right)
+                user = await self._authorize(request, call)
                 if user is None:
                     return await call.respond(request)
-                may_change = user.role == Role.OPERATE
-                current_requester.set(Requester(name=user.name, address=client_address(request), may_change=may_change))
+                may_change, address = user.role == Role.OPERATE, client_address(request)
+                current_requester.set(Requester(name=user.name, address=address, may_change=may_change, sets=user.sets))
                 answer = await self._respond_while_valid(user, call, request)
                 answer.headers[CONTEXT_HEADER] = self._context_digest()
                 return answer
@@ -83,9 +84,9 @@ class Authenticator:
 
         return Route(call.path, guarded, methods=list(call.methods or ()))
 
-    async def _authorize(self, request: Request, right: Permission) -> AccessRecord | None:
+    async def _authorize(self, request: Request, call: Call) -> AccessRecord | None:
         """Return the calling user, or None if the request needs no user. Raises an error if it is not allowed."""
-        address = client_address(request)
+        address, right = client_address(request), call.right
         self._addresses.acquire(address)
         if right is Permission.NONE:
             return None
@@ -97,7 +98,7 @@ class Authenticator:
         name, _, secret = token.rpartition(":")
         try:
             user = self._authenticate(name, secret, right)
-            _check_role(user, right)
+            _check_role(user, call)
         except Refused as error:
             if token:
                 await asyncio.sleep(REFUSAL_DELAY_S)
@@ -118,14 +119,14 @@ class Authenticator:
             raise self._unknown(name, right)
         if user.expires_s <= now_s():
             ended = time.strftime("%F", time.gmtime(user.expires_s))
-            hint = _new_token_hint(name, user.role)
+            hint = new_token_hint(name, user.role)
             raise Refused(f"the login token of {name} expired on {ended}", code="access_ended", subject=name, hint=hint)
         return user
 
     def _unknown(self, name: str, right: Permission) -> Refused:
         if name:
             message = f"the login token of {name[:63]!r} is not valid: it was revoked or replaced by a newer one"
-            return Refused(message, code="access_unknown", hint=_new_token_hint(name[:63], "ROLE"))
+            return Refused(message, code="access_unknown", hint=new_token_hint(name[:63], "ROLE"))
         if right is Permission.MONITOR:
             return Refused(
                 "this endpoint requires a host certificate or the monitoring token",
@@ -149,7 +150,7 @@ class Authenticator:
         try:
             while not (await asyncio.wait((answer,), timeout=RECHECK_S))[0]:
                 if self._store.state.access.get(user.name) != user or user.expires_s <= now_s():
-                    hint = _new_token_hint(user.name, user.role)
+                    hint = new_token_hint(user.name, user.role)
                     raise Refused(
                         f"the access of {user.name} expired or was revoked during the request",
                         code="access_ended",
@@ -166,9 +167,9 @@ class Authenticator:
         return bool(host) and (not self._store.cluster.declared or self._store.cluster.host(host) is not None)
 
 
-def _check_role(user: AccessRecord, right: Permission) -> None:
+def _check_role(user: AccessRecord, call: Call) -> None:
     """Raise Refused if the user's role does not have the permission."""
-    if right is Permission.CENTRAL:
+    if call.right is Permission.CENTRAL:
         hint = "run the command as root on a central host"
         raise Refused(
             "this operation can grant access to others, so it is allowed only on a central host",
@@ -176,11 +177,7 @@ def _check_role(user: AccessRecord, right: Permission) -> None:
             subject=user.name,
             hint=hint,
         )
-    if user.role == Role.OPERATE or (user.role == Role.READ and right is not Permission.OPERATE):
-        return
-    message = f"{user.name} has read-only access; nothing was changed"
-    raise Refused(message, code="role", subject=user.name, hint=_new_token_hint(user.name, Role.OPERATE))
-
-
-def _new_token_hint(name: str, role: str) -> str:
-    return f"run `ovenbird access add {name} --role {role}` on a central host to get a new token for `ovenbird login`"
+    if user.role != Role.OPERATE and (user.role != Role.READ or (call.is_mutating and not call.plans_for_readers)):
+        raise read_only(user.name)
+    if user.sets and call.right is Permission.OPERATE:
+        raise outside_sets(user.sets, [Problem(message="only administrators may run this operation")])

@@ -47,6 +47,7 @@ _STATUS = {
     "access_ended": 401,
     "role": 403,
     "central_only": 403,
+    "outside_sets": 403,
     "paused": 409,
     "too_many_requests": 429,
 }

@@ -30,7 +30,8 @@ from ovenbird.api.http.boundary import (
 )
 from ovenbird.api.http.replies import Body, Query
 from ovenbird.api.http.shared_reads import shared
-from ovenbird.model.errors import Problem, UserError
+from ovenbird.controller.store.event_log import current_requester
+from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.input.explain import did_you_mean, explain_one, field_text, fields_at
 from ovenbird.process.background import CHANGING
 
@@ -117,10 +118,23 @@ class Permission(Enum):
     """Cluster hosts, monitoring systems, and users with any role."""
     READ = "read"
     """Users with any role."""
+    OBJECTS = "objects"
+    """Users with the role `operate`, even if they are limited to sets. For a dry run, users with any role."""
     OPERATE = "operate"
-    """Users with the role `operate`."""
+    """Users with the role `operate` who are not limited to sets."""
     CENTRAL = "central"
     """Only local users of a central host: a user whose access can be revoked must not be able to grant access."""
+
+
+def new_token_hint(name: str, role: str) -> str:
+    """Return how a user gets a token with a role."""
+    return f"run `ovenbird access add {name} --role {role}` on a central host to get a new token for `ovenbird login`"
+
+
+def read_only(name: str) -> Refused:
+    """Return the error for a change by a user with the role `read`."""
+    message = f"{name} has read-only access; nothing was changed"
+    return Refused(message, code="role", subject=name, hint=new_token_hint(name, "operate"))
 
 
 class Call(Route):
@@ -153,7 +167,9 @@ class Call(Route):
 
         async def handle(request: Request) -> Result:
             arguments = await validated(request, self.body, self.query)
-            setattr(request.state, DRY_RUN, getattr(arguments.get("body"), "dry_run", False))
+            setattr(request.state, DRY_RUN, is_dry_run := getattr(arguments.get("body"), "dry_run", False))
+            if self.is_mutating and not is_dry_run and (by := current_requester.get()) and not by.may_change:
+                raise read_only(by.name)
             return await handler(request, **arguments)
 
         responding = around(handle)
@@ -162,8 +178,10 @@ class Call(Route):
         self.respond = endpoint(responding, timeout_s=timeout_s)
         super().__init__(path, self.respond, methods=[method])
         self.right = right
-        self.is_mutating = right in (Permission.OPERATE, Permission.CENTRAL)
+        self.is_mutating = right in (Permission.OBJECTS, Permission.OPERATE, Permission.CENTRAL)
         """Whether the endpoint changes state."""
+        self.plans_for_readers = right is Permission.OBJECTS and "dry_run" in fields_at(self.body or Body, ())
+        """Whether a user with the role `read` may call it for a dry run."""
         self.has_deadline = timeout_s is not None
         """Whether it responds as soon as it can, within a deadline. Other endpoints wait for a condition."""
         self.description = inspect.getdoc(handler) or ""

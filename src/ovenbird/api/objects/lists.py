@@ -8,7 +8,7 @@ from ovenbird.api.http.boundary import JsonResponse
 from ovenbird.api.objects.objects import object_json, of_kind
 from ovenbird.api.objects.schemas import Objects
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.event_log import requester_may_change
+from ovenbird.controller.store.event_log import is_administrator
 from ovenbird.model.objects.kinds import Declared
 from ovenbird.process.background import READING
 from ovenbird.process.shared_runs import SharedRuns
@@ -27,7 +27,7 @@ class ObjectLists:
         state = self._service.store.state
         if (version := (state, state.revision, state.inventory.version)) != self._version:
             self._version, self._lists = version, {}
-        if (key := (kinds, requester_may_change())) not in self._lists:
+        if (key := (kinds, is_administrator())) not in self._lists:
             found = [list(of_kind(self._service, kind).values()) for kind in kinds]
             self._lists[key] = SharedRuns(partial(READING.run, _render, state.revision, found))
         return await self._lists[key].recent_result(math.inf)

@@ -1,6 +1,7 @@
 """Parses declared objects from requests, and renders them as JSON."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 lazy import difflib
@@ -12,7 +13,6 @@ from ovenbird.api.objects.load_balancers import targets_json
 from ovenbird.api.objects.schemas import (
     Assigned,
     DeclaredObject,
-    File,
     KindDetails,
     NorthboundRow,
     ObjectDetails,
@@ -25,13 +25,13 @@ from ovenbird.controller.gateways.placement import placement_in_nb
 from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.reconcile.realisation import WaitReport
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.event_log import requester_may_change
+from ovenbird.controller.store.event_log import is_administrator
+from ovenbird.controller.store.history import hide_passwords
 from ovenbird.controller.store.proposals import ApplyOutcome
-from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.errors import UserError
 from ovenbird.model.input.explain import MAX_SUGGESTION_CANDIDATES
-from ovenbird.model.limits import MAX_MANIFEST_BYTES, MAX_OBJECTS, too_large_manifests, too_many_objects
 from ovenbird.model.manifests.declared_cluster import objects_from_cluster
-from ovenbird.model.manifests.documents import Document, bad_input, parse_documents, spec_to_json
+from ovenbird.model.manifests.documents import spec_to_json
 from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.model.redaction import without_passwords
 from ovenbird.model.reports.replication import PortReplication
@@ -42,36 +42,13 @@ from ovenbird.plan.objects.gateway_ports import gateway_ports_of
 from ovenbird.plan.objects.ipv6 import addresses6_of
 
 
-def parse_files(files: Sequence[File]) -> list[Document]:
-    """Return the documents of all files. Raises one UserError that lists the problems of all of them.
-
-    Large files take seconds: call this in a thread.
-    """
-    if sum(len(each.text) for each in files) > MAX_MANIFEST_BYTES:
-        raise too_large_manifests()
-    documents: list[Document] = []
-    problems: list[Problem] = []
-    names: list[str] = []
-    for each in files:
-        try:
-            documents += parse_documents(each.text, each.file)
-        except UserError as error:
-            problems += error.problems or [Problem(message=error.message, file=each.file, hint=error.hint)]
-            names.append(each.file)
-        if len(documents) > MAX_OBJECTS:
-            raise too_many_objects()
-    if problems:
-        raise bad_input(", ".join(filter(None, names)), problems)
-    return documents
-
-
 def object_json(declared: Declared) -> DeclaredObject:
     """Return an object as JSON. Passwords are hidden from read-only users."""
     spec = spec_to_json(declared.spec)
     return {
         "kind": declared.kind,
         "name": declared.name,
-        "spec": spec if requester_may_change() else without_passwords(spec),
+        "spec": spec if is_administrator() else without_passwords(spec),
         "assigned": _assigned(declared),
         "revision": declared.revision,
     }
@@ -111,6 +88,17 @@ def outcome_json(outcome: ApplyOutcome) -> Outcome:
 def change_json(change: Change) -> schemas.Change:
     """Return the change to one object."""
     return {"kind": change.key.kind, "name": change.key.name, "action": change.action, "fields": dict(change.fields)}
+
+
+def without_host_passwords(outcome: ApplyOutcome) -> ApplyOutcome:
+    """Return an outcome for a user who is no administrator."""
+
+    def hidden(change: Change) -> Change:
+        if change.key.kind not in HOST_KINDS:
+            return change
+        return replace(change, old=hide_passwords(change.old, change.new), new=hide_passwords(change.new, None))
+
+    return replace(outcome, changes=tuple(map(hidden, outcome.changes)))
 
 
 def progress_json(report: WaitReport) -> RevisionProgress:

@@ -13,8 +13,9 @@ from ovenbird.api.objects.rollback_and_restore import revert
 from ovenbird.api.objects.schemas import OneRevision, Outcome, RevisionChanges, Rollback, RolledBack
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store import history
+from ovenbird.controller.store.event_log import requester_sets
 from ovenbird.controller.store.proposals import ApplyOutcome
-from ovenbird.controller.store.rollback_and_restore import EarlierState, Overtaken
+from ovenbird.controller.store.rollback_and_restore import EarlierState, Overtaken, within_sets
 from ovenbird.model.errors import Problem, Refused, Unavailable, UserError
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.ovsdb import OvsdbError
@@ -57,6 +58,8 @@ class History:
     async def rollback(self, request: Request, body: Rollback) -> RolledBack:
         """Return the network objects to their state at a revision, as one new revision.
 
+        With a token that is limited to sets, only the objects of these sets return.
+
         The error code is `not_found` for a revision that does not exist yet, and `revision_too_old` or
         `revision_too_large` if the history does not reach back to it: see
         `ovenbird docs rollback#limits-of-the-history`.
@@ -76,6 +79,8 @@ class History:
         hosts = history.differing_hosts(objects, self._store.inventory)
         cause = f"rolled back to revision {body.revision}"
         earlier = EarlierState(objects=objects, attachments=attachments, cause=cause, based_on=current)
+        if sets := requester_sets():
+            earlier, hosts = within_sets(earlier, self._store.inventory, sets), []
         try:
             outcome = await revert(self._service, earlier, dry_run=body.dry_run, force=body.force)
         except UserError as error:
@@ -131,5 +136,5 @@ def history_calls(service: ControllerService) -> list[Call]:
     api = History(service)
     return [
         Call("/v1/history", api.changes, Permission.READ, timeout_s=CALL_S),
-        Call("/v1/rollback", api.rollback, Permission.OPERATE, timeout_s=CALL_S, method="POST"),
+        Call("/v1/rollback", api.rollback, Permission.OBJECTS, timeout_s=CALL_S, method="POST"),
     ]

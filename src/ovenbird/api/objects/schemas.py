@@ -16,6 +16,7 @@ from ovenbird.api.http.replies import Body, DryRun, Force, Query
 from ovenbird.controller.store.problems import ObjectProblem
 from ovenbird.model.errors import Problem
 from ovenbird.model.limits import MAX_OBJECTS, MAX_REQUEST_BYTES, MAX_RESTORE_BYTES
+from ovenbird.model.names import Name
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.model.replies import Reply, one_of
 from ovenbird.plan.objects.change import Action
@@ -129,8 +130,26 @@ class Apply(Body):
 
     max_bytes: ClassVar[int] = MAX_REQUEST_BYTES
     documents: Annotated[list[File], _BOUNDED, _EARLY]
+    set: Name | None = None
+    """The set that is recorded on the objects: see `ovenbird docs git`."""
+    prune: bool = False
+    """Delete the objects of `set` that the manifests lack."""
+    take_over: bool = False
+    """Move objects from other sets. Otherwise, they are refused with `other_set`."""
+    detach: bool = False
+    """Detach the pruned ports. Otherwise, an attached port is refused with `attached`."""
+    if_revision: int | None = None
+    """Refuse any change with `stale_plan` unless the desired state has this revision."""
+    message: Annotated[str, Field(max_length=10_000)] = ""
+    """Begins the text of the change's event, shortened to 150 characters."""
     dry_run: DryRun = False
     force: Force = False
+
+    @model_validator(mode="after")
+    def _prunes_a_set(self) -> Self:
+        if self.prune and not self.set:
+            raise ValueError("'prune' requires 'set'")
+        return self
 
 
 class Named(Body):
@@ -155,6 +174,10 @@ class Delete(Body):
     documents: Annotated[list[File], _BOUNDED, _EARLY] = Field(default_factory=list)
     detach: bool = False
     """Detach the deleted ports in the same transaction. Otherwise, an attached port is refused with `attached`."""
+    set: Name | None = None
+    """The set of the objects. Those of other sets are refused with `other_set`."""
+    take_over: bool = False
+    """Delete the objects whatever their sets."""
     dry_run: DryRun = False
     force: Force = False
 
@@ -217,7 +240,7 @@ class Wait(Body):
 class ObjectFilter(Query):
     """The objects to list."""
 
-    kind: Kind = ""
+    kind: Kind | None = None
     """If omitted, all kinds except Host and Cluster."""
 
 
@@ -278,7 +301,7 @@ class DeclaredObject(Reply):
     kind: Kind
     name: str
     spec: dict[str, Any]
-    """It depends on the kind: see `GET /v1/schema`."""
+    """It depends on the kind: see `ovenbird docs kinds`."""
     assigned: Assigned
     revision: int
 

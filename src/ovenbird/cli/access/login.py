@@ -14,12 +14,9 @@ from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
-lazy from ovenbird.cli.shell.api_client import RemoteClient
-lazy from ovenbird.client.remote import RemoteServer
-lazy from ovenbird.pki.tokens import LoginToken, pinned_certificates, read_login
+lazy from ovenbird.pki.tokens import read_login
 
 STDIN = "-"
-REQUEST_TIMEOUT_S = 10.0
 
 
 @click.command(epilog="Example: ovenbird login - < token")
@@ -49,7 +46,7 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
     name = name or servers.context or login_token.cluster
     if not re.fullmatch(NAME_PATTERN, name):
         raise UserError(f'"{name}" is not a valid context name', hint="use only a-z, 0-9, '-' and '.'")
-    context = _fetch_context(login_token)
+    context = contexts.fetch(login_token)
     _check_free(name, context)
     contexts.store(name, context)
     contexts.choose(name)
@@ -59,33 +56,6 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
         lambda: f"logged in to cluster {context.cluster} as {context.name} with role {context.role}",
     )
     say(f'access expires on {_day(context.expires_s)}; the current context is now "{name}"')
-
-
-def _fetch_context(login_token: LoginToken) -> contexts.Context:
-    """Verify the cluster's CA against the token, then fetch the context from the cluster."""
-    unverified = RemoteClient([RemoteServer(address) for address in login_token.doors])
-    answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
-    trusted = next(filter(None, (pinned_certificates(each, login_token.authorities) for each in answers)), "")
-    if not trusted:
-        raise UserError(
-            f"the hosts at {', '.join(login_token.doors)} belong to another cluster, or their CA has changed "
-            "since this token was issued",
-            code="another_cluster",
-            subject=login_token.cluster,
-            hint=f"run `ovenbird access add {login_token.name}` on a central host to get a new token",
-        )
-    first = contexts.Context(
-        cluster=login_token.cluster,
-        name=login_token.name,
-        role="",
-        expires_s=0,
-        doors=login_token.doors,
-        trusted=trusted,
-        secret=login_token.secret,
-    )
-    client = RemoteClient(first.servers())
-    answer = client.get("/v1/context", timeout_s=REQUEST_TIMEOUT_S)
-    return first.updated(answer, str(client.servers[0]))
 
 
 def _check_free(name: str, context: contexts.Context) -> None:

@@ -4,7 +4,7 @@ import time
 
 import click
 
-from ovenbird.cli.shell.options import WORD
+from ovenbird.cli.shell.options import WORD, given
 from ovenbird.cli.shell.output import emit, output_option, say, table
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import path_to
@@ -23,8 +23,9 @@ def access() -> None:
     "--role",
     type=click.Choice(["read", "operate"]),
     required=True,
-    help="read allows only viewing; operate also allows changes.",
+    help="read allows only viewing and planning; operate also allows changes.",
 )
+@click.option("--sets", type=WORD, metavar="SET,...", help="Allow changes only to the objects of these sets.")
 @click.option(
     "--valid-days",
     type=click.IntRange(1, 366),
@@ -34,13 +35,18 @@ def access() -> None:
 )
 @output_option
 @click.pass_obj
-def add(servers: Servers, name: str, role: str, valid_days: int, output: str) -> None:
+def add(servers: Servers, name: str, role: str, sets: str | None, valid_days: int, output: str) -> None:
     """Grant user NAME access and print their login command.
 
     The command contains a secret login token, which cannot be shown again. Running `access add` again for the same user
     replaces the previous token. Run this on a central host.
     """
-    body = {"name": name, "role": role, "valid_s": valid_days * DAY_S}
+    body = {
+        "name": name,
+        "role": role,
+        "valid_s": valid_days * DAY_S,
+        **given(sets=sets and list(map(str.strip, sets.split(",")))),
+    }
     answer = servers.client().post("/v1/access", body)
     emit(answer, output, lambda: f"ovenbird login {answer['token']}")
 
@@ -51,8 +57,17 @@ def add(servers: Servers, name: str, role: str, valid_days: int, output: str) ->
 def list_(servers: Servers, output: str) -> None:
     """List the users with remote access and when it expires."""
     answer = servers.client().get("/v1/access")
-    rows = [[one["name"], one["role"], _day(one["created_s"]), _until(one["expires_s"])] for one in answer["access"]]
-    emit(answer, output, lambda: table(["user", "role", "granted", "expires"], rows))
+    rows = [
+        [
+            one["name"],
+            one["role"],
+            ", ".join(one.get("sets", ())) or "all",
+            _day(one["created_s"]),
+            _until(one["expires_s"]),
+        ]
+        for one in answer["access"]
+    ]
+    emit(answer, output, lambda: table(["user", "role", "sets", "granted", "expires"], rows))
 
 
 @access.command(epilog="Example: ovenbird access remove anna")

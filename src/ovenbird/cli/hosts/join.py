@@ -29,6 +29,7 @@ lazy from ovenbird.install.join import (
     known_cluster,
     new_cluster_settings,
 )
+lazy from ovenbird.install.peers import require_no_cluster
 lazy from ovenbird.install.repetition import check_repetition
 lazy from ovenbird.install.service import await_up, start
 lazy from ovenbird.install.system_setup import MissingSetup, apply_setup, missing_setup
@@ -143,6 +144,13 @@ def host_options(function: Any) -> Any:
     help="With active-backup: print the equivalent pcs and crm commands without changing anything.",
 )
 @click.option("--ipsec", is_flag=True, help="Encrypt the tunnels between hosts; see `ovenbird docs encrypt-tunnels`.")
+@click.option(
+    "--peers",
+    type=WORD,
+    default="",
+    metavar="ADDRESS,...",
+    help="The other hosts. No cluster is created if one of them is in one, or does not answer.",
+)
 @ca_options
 @host_options
 @output_option
@@ -154,6 +162,7 @@ def init(
     accept_risk: str | None,
     prints: bool,
     ipsec: bool,
+    peers: str,
     ca_cert: Path | None,
     ca_key: Path | None,
     uplinks: dict[str, str],
@@ -190,6 +199,7 @@ def init(
             f"{option} applies only to active-backup databases", hint="add --databases active-backup, or omit it"
         )
     if cluster is None:
+        asyncio.run(require_no_cluster(peers.replace(",", " ").split()))
         adopter, (own_address, option) = (
             adopter_for(layout, adopt=adopt),
             _own_address(databases, address, host_address),

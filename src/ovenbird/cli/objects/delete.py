@@ -9,7 +9,7 @@ from ovenbird.cli.objects.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.shell.changes import as_lines, say_undo, summary, warn
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import named, objects_argument
-from ovenbird.cli.shell.options import force_option
+from ovenbird.cli.shell.options import force_option, given, set_option, take_over_option
 from ovenbird.cli.shell.output import emit, output_option, say
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import Client, path_to
@@ -27,6 +27,8 @@ Wanted = Sequence[tuple[str, str]]
 @click.option("--dry-run", is_flag=True, help="Validate and show the outcome without changing anything.")
 @click.option("--detach", is_flag=True, help="Also detach the ports' workloads.")
 @click.option("--ignore-not-found", is_flag=True, help="Skip objects that do not exist.")
+@set_option
+@take_over_option
 @force_option
 @output_option
 @click.pass_obj
@@ -34,6 +36,9 @@ def delete(
     servers: Servers,
     words: tuple[str, ...],
     files: tuple[str, ...],
+    recursive: bool,
+    set_: str | None,
+    take_over: bool,
     dry_run: bool,
     detach: bool,
     ignore_not_found: bool,
@@ -49,14 +54,15 @@ def delete(
     kind, wanted = named(words) if words else ("", [])
     if bool(files) == bool(words) or (kind and not wanted):
         raise click.UsageError("give either KIND and NAMEs, or -f FILE")
-    given = documents(files) if files else []
+    texts = documents(files, recursive=recursive) if files else []
     client = servers.client()
-    if given and ignore_not_found:
-        wanted, given = _keys(given), []
+    if texts and ignore_not_found:
+        wanted, texts = _keys(texts), []
     if ignore_not_found:
         wanted = _existing(client, wanted)
     objects = [{"kind": one, "name": name} for one, name in wanted]
-    body = {"force": force, "dry_run": dry_run, **({"documents": given} if given else {"objects": objects})}
+    body = {"force": force, "dry_run": dry_run, **({"documents": texts} if texts else {"objects": objects})}
+    body |= given(set=set_, take_over=take_over)
     answer = client.post(path_to("delete"), body | {"detach": detach}, timeout_s=APPLY_TIMEOUT_S)
     changes, detached = answer["changes"], [each["port"] for each in answer.get("detached", ())]
     if detached:
@@ -68,9 +74,9 @@ def delete(
     say_undo(answer)
 
 
-def _keys(given: Sequence[dict[str, str]]) -> list[tuple[str, str]]:
+def _keys(texts: Sequence[dict[str, str]]) -> list[tuple[str, str]]:
     """Return the keys of the objects in the manifests."""
-    return list(dict.fromkeys(each.key for one in given for each in parse_documents(one["text"], one["file"])))
+    return list(dict.fromkeys(each.key for one in texts for each in parse_documents(one["text"], one["file"])))
 
 
 def _existing(client: Client, wanted: Wanted) -> list[tuple[str, str]]:

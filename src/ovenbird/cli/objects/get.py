@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.objects.selection import SpecTest, spec_tests
 from ovenbird.cli.shell.completion import complete_kind
 from ovenbird.cli.shell.groups import example_list
 from ovenbird.cli.shell.kinds import ALIASES, named, objects_argument
@@ -123,6 +124,13 @@ WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
 }
 """The columns that `-o wide` adds."""
 
+_METADATA: dict[str, Cell] = {
+    "set": lambda spec, _: spec.get("set"),
+    "labels": lambda spec, _: ",".join(map("=".join, spec.get("labels", {}).items())),
+    "description": lambda spec, _: " ".join(spec.get("description", "").split()),
+}
+"""The columns that are shown only if an object has them."""
+
 
 def _listed_rules(given: Any) -> Sequence[Any]:
     """Return the rules of one direction, which may be absent or the word "none"."""
@@ -154,7 +162,9 @@ def tables(objects: Sequence[Mapping[str, Any]], *, wide: bool = False) -> str:
     """Return one table per kind, with that kind's own columns."""
     parts = []
     for kind, usual in COLUMNS.items():
-        columns = usual | (WIDE_COLUMNS[kind] if wide else {})
+        specs = [item["spec"] for item in objects if item["kind"] == kind]
+        optional = (name for name in _METADATA if (wide or name == "set") and any(name in spec for spec in specs))
+        columns = usual | (WIDE_COLUMNS[kind] if wide else {}) | {name: _METADATA[name] for name in optional}
         rows = [
             [
                 item["name"],
@@ -181,10 +191,28 @@ def tables(objects: Sequence[Mapping[str, Any]], *, wide: bool = False) -> str:
     shell_complete=complete_kind("Network"),
     help="Show only objects in this network.",
 )
+@click.option("--set", "set_", type=WORD, metavar="NAME", help="Show only the objects of this set.")
+@click.option(
+    "-l",
+    "--selector",
+    type=WORD,
+    metavar="TERM,...",
+    help="Show only objects whose labels match all terms: KEY=VALUE, KEY!=VALUE, KEY or !KEY.",
+)
+@click.option("--description", type=WORD, metavar="TEXT", help="Show only objects whose description contains TEXT.")
 @click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
 @wide_output_option
 @click.pass_obj
-def get(servers: Servers, words: tuple[str, ...], network: str | None, watch: bool, output: str) -> None:
+def get(
+    servers: Servers,
+    words: tuple[str, ...],
+    network: str | None,
+    set_: str | None,
+    selector: str | None,
+    description: str | None,
+    watch: bool,
+    output: str,
+) -> None:
     """List declared objects.
 
     Lists the named objects, all objects of a KIND, or, without arguments, everything except Host and Cluster objects.
@@ -193,19 +221,21 @@ def get(servers: Servers, words: tuple[str, ...], network: str | None, watch: bo
     kind, wanted = named(words)
     if watch and output in ("json", "yaml"):
         raise click.UsageError("--watch cannot be used with -o json or -o yaml")
-    client = servers.client()
+    tests, client = spec_tests(set_, selector, description), servers.client()
     if watch:
-        follow(lambda: _select(client, kind, wanted, network), wide=output == WIDE)
+        follow(lambda: _select(client, kind, wanted, network, tests), wide=output == WIDE)
         return
-    if len(wanted) == 1 and not network:
+    if len(wanted) == 1 and not (network or tests):
         only = _listed(client.get(path_to("objects", *wanted[0])))
         show(only, [only], output)
         return
-    answer = _select(client, kind, wanted, network)
+    answer = _select(client, kind, wanted, network, tests)
     show(answer, answer["objects"], output)
 
 
-def _select(client: Client, kind: str, wanted: Sequence[tuple[str, str]], network: str | None) -> dict[str, Any]:
+def _select(
+    client: Client, kind: str, wanted: Sequence[tuple[str, str]], network: str | None, tests: Sequence[SpecTest]
+) -> dict[str, Any]:
     """Return the API response with only the selected objects. A named object that is missing is an error."""
     if wanted:
         objects = [_listed(client.get(path_to("objects", *each))) for each in wanted]
@@ -216,6 +246,8 @@ def _select(client: Client, kind: str, wanted: Sequence[tuple[str, str]], networ
         answer["objects"] = [one for one in answer["objects"] if network in _networks(one)]
         if not answer["objects"]:
             client.get(path_to("objects", "Network", network))  # fails if the network does not exist
+    if tests:
+        answer["objects"] = [one for one in answer["objects"] if all(test(one["spec"]) for test in tests)]
     return answer
 
 

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -14,6 +15,7 @@ from ovenbird.model.input.text import decoded
 from ovenbird.model.limits import MAX_MANIFEST_BYTES, too_large_manifests
 
 SUFFIXES = (".yaml", ".yml", ".json")
+_RECURSIVE = "-R reads subdirectories"
 
 
 class FilesCommand(click.Command):
@@ -40,8 +42,9 @@ class FilesCommand(click.Command):
 
 
 def files_option[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
-    """Add the option `-f FILE|-|DIR`, passed as `files`. The command must be a `FilesCommand`."""
-    return click.option(
+    """Add the options `-f FILE|-|DIR` and `-R`, passed as `files` and `recursive`. It needs a `FilesCommand`."""
+    recursive = click.option("-R", "--recursive", is_flag=True, help="Also read subdirectories, except hidden ones.")
+    files = click.option(
         "-f",
         "--file",
         "files",
@@ -51,21 +54,28 @@ def files_option[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
         help="Manifest files, directories of *.yaml, *.yml and *.json files, or - for stdin. Repeatable.",
         type=click.Path(),
     )
+    return lambda command: files(recursive(command))
 
 
-def documents(files: Sequence[str]) -> list[dict[str, str]]:
-    """Return `[{"file": name, "text": text}]`. Raises a UserError that lists every unreadable file."""
+def documents(files: Sequence[str], *, recursive: bool = False, needs_all: bool = False) -> list[dict[str, str]]:
+    """Return `[{"file": name, "text": text}]`. Raises a UserError that lists every unreadable file.
+
+    With `needs_all`, a subdirectory that would be skipped is an error.
+    """
+    listed = _all_manifests_in if recursive else partial(_manifests_in, needs_all=needs_all)
     found: list[dict[str, str]] = []
     problems: list[Problem] = []
     remaining = MAX_MANIFEST_BYTES
     for file in dict.fromkeys(files):
         shown = click.format_filename(file)
         try:
-            for name, data in _read(file, remaining):
+            for name, data in _read(file, remaining, listed):
                 remaining -= len(data)
                 found.append({"file": name, "text": decoded(data, name)})
         except OSError as error:
-            problems.append(Problem(message=f"{shown}: {error.strerror or error}"))
+            problems.append(
+                Problem(message=f"{click.format_filename(error.filename or shown)}: {error.strerror or error}")
+            )
         except UserError as error:
             place = f"{shown}: " if shown else ""
             problems += error.problems or [Problem(message=f"{place}{error.message}", hint=error.hint)]
@@ -74,7 +84,7 @@ def documents(files: Sequence[str]) -> list[dict[str, str]]:
     return found
 
 
-def _read(file: str, remaining: int) -> Iterator[tuple[str, bytes]]:
+def _read(file: str, remaining: int, listed: Callable[[Path], list[Path]]) -> Iterator[tuple[str, bytes]]:
     """Yield the name and content of each file that an argument refers to, up to a total size in bytes."""
     if not file.strip():
         raise UserError(f"invalid file name for -f: {UNSET}")
@@ -82,7 +92,8 @@ def _read(file: str, remaining: int) -> Iterator[tuple[str, bytes]]:
         yield "<stdin>", _read_limited(sys.stdin.buffer, remaining)
         return
     path = Path(file)
-    inside = _manifests_in(path) if path.is_dir() else [path]
+    if not (inside := listed(path) if path.is_dir() else [path]):
+        raise UserError(f"no {', '.join(f'*{suffix}' for suffix in SUFFIXES)} in this directory", hint=_RECURSIVE)
     for entry in inside:
         with entry.open("rb") as opened:
             data = _read_limited(opened, remaining)
@@ -97,25 +108,43 @@ def _read_limited(source: BinaryIO, remaining: int) -> bytes:
     return data
 
 
-def _manifests_in(directory: Path) -> list[Path]:
+def _manifests_in(directory: Path, *, needs_all: bool) -> list[Path]:
     """Return the manifests in a directory. Subdirectories are skipped with a notice."""
     entries = sorted(directory.iterdir())
     inside = [each for each in entries if _is_manifest(each)]
-    if not inside:
-        raise UserError(f"no {', '.join(f'*{suffix}' for suffix in SUFFIXES)} in this directory")
-    skipped = [each.name for each in entries if each.is_dir() and any(map(_is_manifest, _listed(each)))]
-    if skipped:
-        say(f"skipped subdirectories of {directory}: {', '.join(skipped)}; pass them with -f to include them")
+    if inside and (skipped := ", ".join(each.name for each in entries if _may_have_manifests(each, deep=needs_all))):
+        if needs_all:
+            raise UserError(f"the objects in its subdirectories would be pruned: {skipped}", hint=_RECURSIVE)
+        say(f"skipped subdirectories of {directory}: {skipped}; {_RECURSIVE}")
     return inside
 
 
-def _is_manifest(path: Path) -> bool:
-    # macOS stores extended attributes in a file ._NAME next to each file that it copies.
-    return path.suffix.lower() in SUFFIXES and not path.name.startswith("._") and path.is_file()
+def _all_manifests_in(directory: Path) -> list[Path]:
+    """Return the manifests below a directory. Unlike `Path.rglob`, it fails if a subdirectory is unreadable."""
+    found: list[Path] = []
+    for each in sorted(directory.iterdir()):
+        if _is_visible_directory(each):
+            found += _all_manifests_in(each)
+        elif _is_manifest(each):
+            found.append(each)
+    return found
 
 
-def _listed(directory: Path) -> list[Path]:
+def _is_visible_directory(path: Path) -> bool:
+    return not path.name.startswith(".") and path.is_dir()
+
+
+def _may_have_manifests(path: Path, *, deep: bool) -> bool:
+    if not _is_visible_directory(path):
+        return False
     try:
-        return list(directory.iterdir())
+        return bool(_all_manifests_in(path)) if deep else any(map(_is_manifest, path.iterdir()))
     except OSError:
-        return []
+        return deep
+
+
+def _is_manifest(path: Path) -> bool:
+    """Whether a file is meant as a manifest. A broken link is, so that it fails instead of being left out."""
+    # macOS stores extended attributes in ._NAME, and Emacs locks a file with the link .#NAME.
+    is_named = path.suffix.lower() in SUFFIXES and not path.name.startswith(("._", ".#"))
+    return is_named and (path.is_file() or not path.exists())

@@ -18,7 +18,9 @@ from ovenbird.client.client import Server
 from ovenbird.client.remote import CONTEXT_HEADER, RemoteServer
 from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird.process.atomic_file import PRIVATE, write_atomically
+lazy from ovenbird.pki.tokens import LoginToken, pinned_certificates, read_login
 
+REQUEST_TIMEOUT_S = 10.0
 EXPIRY_WARNING_S = 7 * 24 * 3600
 
 
@@ -103,6 +105,40 @@ def chosen() -> str:
     with suppress(OSError):
         return _chosen_file().read_text().strip()
     return ""
+
+
+def fetch(login_token: LoginToken) -> Context:
+    """Verify the cluster's CA against the token, then fetch the context from the cluster."""
+    unverified = RemoteClient([RemoteServer(address) for address in login_token.doors])
+    answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
+    trusted = next(filter(None, (pinned_certificates(each, login_token.authorities) for each in answers)), "")
+    if not trusted:
+        raise UserError(
+            f"the hosts at {', '.join(login_token.doors)} belong to another cluster, or their CA has changed "
+            "since this token was issued",
+            code="another_cluster",
+            subject=login_token.cluster,
+            hint=f"run `ovenbird access add {login_token.name}` on a central host to get a new token",
+        )
+    first = Context(
+        cluster=login_token.cluster,
+        name=login_token.name,
+        role="",
+        expires_s=0,
+        doors=login_token.doors,
+        trusted=trusted,
+        secret=login_token.secret,
+    )
+    client = RemoteClient(first.servers())
+    answer = client.get("/v1/context", timeout_s=REQUEST_TIMEOUT_S)
+    return first.updated(answer, str(client.servers[0]))
+
+
+class TokenClient(RemoteClient, EscapingClient):
+    """A client for a login token. It stores nothing."""
+
+    def __init__(self, token: str) -> None:
+        super().__init__(fetch(read_login(token)).servers())
 
 
 class ContextClient(RemoteClient, EscapingClient):

@@ -38,3 +38,10 @@ apply_force_option = click.option(
     is_flag=True,
     help="Proceed even if running workloads would be disconnected or an uplink does not exist yet.",
 )
+set_option = click.option("--set", "set_", type=WORD, metavar="NAME", help="The set that owns the objects.")
+take_over_option = click.option("--take-over", is_flag=True, help="Proceed even if another set owns an object.")
+
+
+def given(**keys: Any) -> dict[str, Any]:
+    """Return the optional keys of a request that have a value. An older host refuses keys that it does not know."""
+    return {key: value for key, value in keys.items() if value is not None and value is not False}

@@ -1,9 +1,10 @@
-"""Selects the API servers that a command uses. This module must never open a connection.
+"""Selects the API servers that a command uses. It sends no command itself.
 
-The order is `--server`, `--lab`, `--context`, this host's API, the current context, and the only running lab. The last
-case is announced on stderr, so that nobody mistakes a lab for another cluster.
+The order is `--server`, `--lab`, `--context`, OVENBIRD_TOKEN, this host's API, the current context, and the only
+running lab. The last case is announced on stderr, so that nobody mistakes a lab for another cluster.
 """
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -17,12 +18,13 @@ lazy from ovenbird.agent.identity import has_address, node_name
 lazy from ovenbird.cli.shell import contexts
 lazy from ovenbird.cli.shell.api_client import EscapingClient, LocalClient, is_central_host, is_expected
 lazy from ovenbird.cli.shell.bundle_replay import BundleClient
-lazy from ovenbird.cli.shell.contexts import ContextClient
+lazy from ovenbird.cli.shell.contexts import ContextClient, TokenClient
 lazy from ovenbird.client.client import Client, Server
 lazy from ovenbird.model.layout import Layout
 lazy from ovenbird.model.manifests.cluster_file import parse_cluster
 
 LOCAL_SOCKET = Path("/run/ovenbird/api.sock")
+TOKEN_VARIABLE = "OVENBIRD_TOKEN"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +41,8 @@ class Servers:
         """Return a client for the selected servers. Raises UserError or Unavailable if there are none."""
         if self.bundle is not None:
             return BundleClient(self.bundle)
+        if (token := self._token()) is not None:
+            return TokenClient(token)
         if context := self._context():
             return ContextClient(context)
 
@@ -48,6 +52,13 @@ class Servers:
     def targets(self) -> tuple[Server, ...]:
         """Return the remote central hosts or local sockets to try, in order."""
         return self.client().servers
+
+    def _token(self) -> str | None:
+        """Return the login token from the environment, unless an option selects the servers."""
+        token = None if self._parts() or self.lab or self.context else os.environ.get(TOKEN_VARIABLE)
+        if token is not None and not token.strip():  # a job without its secret must not use another cluster
+            raise UserError(f"{TOKEN_VARIABLE} is empty", hint="set it to a login token, or unset it")
+        return token
 
     def _context(self) -> str:
         """Return the name of the context to use; "" if a socket is used."""
@@ -78,7 +89,7 @@ class Servers:
 
     def target_lab(self) -> str:
         """Return the name of the selected lab; "" if the target is not a lab."""
-        if self._parts() or self._context() or (not self.lab and _has_local_api()):
+        if self._parts() or self._token() or self._context() or (not self.lab and _has_local_api()):
             return ""
 
         return self.lab or next(iter(labs.running()), "")

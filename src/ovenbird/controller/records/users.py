@@ -1,9 +1,7 @@
 """Remote access for users: one row per user, with the hash of the login token's secret."""
 
-from dataclasses import asdict
-
 from ovenbird.controller.store.event_log import ChangeSummary
-from ovenbird.controller.store.records import AccessRecord
+from ovenbird.controller.store.records import AccessRecord, access_row
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.writer import Proposal
 from ovenbird.model.errors import UserError
@@ -20,11 +18,12 @@ def grant(state: DeclaredState, access: AccessRecord) -> Proposal[None]:
     txn = Transaction(f"grant access to {access.name}")
     if before is None:
         txn.wait(TABLE, where=[("_uuid", "==", uuid)])
-        txn.insert(TABLE, asdict(access), uuid=uuid)
+        txn.insert(TABLE, access_row(access), uuid=uuid)
     else:
         txn.wait_exists(TABLE, uuid=uuid, where=[("secret", "==", before.secret)])
-        txn.update(TABLE, asdict(access), uuid=uuid)
-    summary = ChangeSummary(text=f"granted {access.name} access with the role {access.role}")
+        txn.update(TABLE, access_row(access), uuid=uuid)
+    limit = f" for the sets {', '.join(sorted(access.sets))}" if access.sets else ""
+    summary = ChangeSummary(text=f"granted {access.name} access with the role {access.role}{limit}")
     return Proposal(None, txn, lambda: state.access.get(access.name) == access, rows=1, summary=summary)
 
 

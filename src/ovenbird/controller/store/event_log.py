@@ -38,16 +38,24 @@ class Requester:
     address: str = ""
     """Source address, or "" for a local request."""
     may_change: bool = True
+    sets: frozenset[str] = frozenset()
+    """The sets to which a user is limited, if any."""
 
 
 current_requester: ContextVar[Requester | None] = ContextVar("asker", default=None)
 """The requester on whose behalf the current task runs."""
 
 
-def requester_may_change() -> bool:
-    """Return whether the current requester may make changes, and therefore see passwords."""
+def is_administrator() -> bool:
+    """Return whether the current requester may change hosts, and therefore see passwords."""
     by = current_requester.get()
-    return by is None or by.may_change
+    return by is None or (by.may_change and not by.sets)
+
+
+def requester_sets() -> frozenset[str]:
+    """Return the sets to which the current requester is limited, if any."""
+    by = current_requester.get()
+    return by.sets if by is not None else frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -59,7 +59,7 @@ def of_revision(revision: int, changes: Iterable[Change], detached: Iterable[Att
     def lines() -> Iterator[str]:
         yield from map(_attachment_line, detached)
         for change in changes:
-            old = _hide_passwords(change.old, change.new)
+            old = hide_passwords(change.old, change.new)
             row = object_row(old) if old is not None else {"spec": "", "assigned": ""}
             yield f"{change.key.kind}\t{change.key.name}\t{row['spec']}\t{row['assigned']}\n"
 
@@ -87,7 +87,7 @@ def _pack(lines: Iterable[str]) -> str:
     return content if len(content) <= MAX_REVISION_BYTES else ""
 
 
-def _hide_passwords(declared: Declared | None, successor: Declared | None) -> Declared | None:
+def hide_passwords(declared: Declared | None, successor: Declared | None) -> Declared | None:
     """Return an object without its passwords. Those that its successor does not have are marked as replaced."""
     if declared is None or declared.kind not in HOST_KINDS:
         return declared
@@ -162,7 +162,7 @@ class Since:
             if line.key in old and line.key not in new:
                 new[line.key] = _object(line)
         after = {key: new[key] if key in new else current[key.kind].get(key.name) for key in old}
-        return [change_of(key, old[key], _hide_passwords(after[key], None)) for key in old]
+        return [change_of(key, old[key], hide_passwords(after[key], None)) for key in old]
 
 
 def changed_keys(row: Previous) -> list[Key]:
@@ -176,7 +176,7 @@ def differing_hosts(earlier: Mapping[Key, Declared | None], inventory: Inventory
         key
         for key, old in earlier.items()
         if key.kind in HOST_KINDS
-        if change_of(key, old, _hide_passwords(inventory.get(key), None)).action != "unchanged"
+        if change_of(key, old, hide_passwords(inventory.get(key), None)).action != "unchanged"
     )
 
 

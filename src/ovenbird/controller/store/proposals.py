@@ -28,6 +28,7 @@ from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.manifests.documents import Document, bad_input
 from ovenbird.model.objects.kinds import Key, Router
+from ovenbird.model.objects.metadata import set_of
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
@@ -35,6 +36,8 @@ from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.admission.bgp import routed_physnets
 from ovenbird.plan.admission.host_addresses import host_addresses
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_hosts
+from ovenbird.plan.admission.ownership.limited_tokens import outside_sets
+from ovenbird.plan.admission.ownership.sets import NO_CLAIM, Claim
 from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.admission.versions import require_versions
 from ovenbird.plan.admission.workloads import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
@@ -94,6 +97,21 @@ class Observed:
 
 
 NOTHING_OBSERVED = Observed()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Intent:
+    """What a user has said about an apply, beside its documents."""
+
+    claim: Claim = NO_CLAIM
+    if_revision: int | None = None
+    """The revision against which the change was planned."""
+    message: str = ""
+    detach: bool = False
+    """Whether to detach pruned ports."""
+
+
+NO_INTENT = Intent()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -205,11 +223,33 @@ def gateways_by_physnet(cluster: Cluster) -> Counter[str]:
     return Counter(physnet for host in cluster.hosts if Role.GATEWAY in host.roles for physnet in host.physnets)
 
 
-def propose_deletion(
-    state: DeclaredState, admission: Admission, *, dry_run: bool, detach: bool
+def require_revision(state: DeclaredState, admission: Admission, planned: int | None) -> None:
+    """Raise Refused if a change was planned against another revision. Repeating it when it is made is no error."""
+    if planned not in (None, state.revision) and admission:
+        raise Refused(
+            f"the plan is for revision {planned}, but the cluster is at {state.revision}; nothing was changed",
+            code="stale_plan",
+            hint="`ovenbird events` shows what has changed; run `ovenbird plan` and review it again",
+        )
+
+
+def require_own_port(state: DeclaredState, port: str, spec: Mapping[str, Any]) -> None:
+    """Raise Refused if a user who is limited to sets may not attach a port like this, or detach it."""
+    declared = state.inventory.get(Key("Port", port))
+    if not (sets := event_log.requester_sets()) or declared is None:
+        return
+    if set_of(declared.spec) not in sets:
+        raise outside_sets(sets, [Problem(message="is in none of them", kind="Port", name=port)])
+    if spec.get("type") == "interface":
+        message = "only administrators attach the interfaces of hosts"
+        raise outside_sets(sets, [Problem(message=message, kind="Port", name=port)])
+
+
+def propose_request(
+    state: DeclaredState, admission: Admission, *, dry_run: bool, detach: bool, cause: str = ""
 ) -> Proposal[ApplyOutcome]:
-    """Propose an admitted deletion. Attached ports are refused without `detach`."""
-    ports = [change.key.name for change in admission.changes if change.key.kind == "Port"]
+    """Propose an admitted apply or delete. The deletion of attached ports is refused without `detach`."""
+    ports = [change.key.name for change in admission.changes if (change.action, change.key.kind) == ("delete", "Port")]
     if not detach and (attached := [state.attachments[port] for port in ports if port in state.attachments]):
         problems = [
             Problem(
@@ -224,7 +264,7 @@ def propose_deletion(
         raise Refused(
             f"cannot delete attached ports: {names}", code="attached", hint="detach them first", problems=problems
         )
-    return propose_objects(state, admission, dry_run=dry_run)
+    return propose_objects(state, admission, dry_run=dry_run, cause=cause)
 
 
 def propose_objects(
@@ -377,6 +417,7 @@ def attach(
     state: DeclaredState, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]
 ) -> Proposal[AttachmentRecord]:
     """Propose to attach a port to a node."""
+    require_own_port(state, port, spec)
     tunnels = state.nodes[node].facts.tunnels if node in state.nodes else None
     check_attachable(state.inventory, cluster, port, node, spec, tunnels.interface if tunnels else "")
     wanted = AttachmentRecord(port=port, node=node, spec=dict(spec))
@@ -406,6 +447,7 @@ def _is_attached(state: DeclaredState, wanted: AttachmentRecord) -> bool:
 
 def detach(state: DeclaredState, port: str) -> Proposal[None]:
     """Propose to detach a port."""
+    require_own_port(state, port, {})
     if port not in state.attachments:
         raise UserError(f"Port/{port} is not attached", code="not_found")
     txn = Transaction(f"detached Port/{port}")

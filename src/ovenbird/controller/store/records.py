@@ -178,6 +178,8 @@ class AccessRecord:
     created_s: int
     expires_s: int
     """Unix seconds, by the cluster's clocks."""
+    sets: frozenset[str] = frozenset()
+    """The sets to which the user is limited, if any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -309,9 +311,20 @@ def read_join_token(row: Mapping[str, Any]) -> JoinTokenRecord:
     return JoinTokenRecord(**{column: row[column] for column in ("host", "secret", "expires_s", "key")})
 
 
+_ACCESS_COLUMNS = "name", "secret", "created_s", "expires_s"
+
+
 def read_access(row: Mapping[str, Any]) -> AccessRecord:
     """Parse an Access row."""
-    return AccessRecord(**{column: row[column] for column in AccessRecord.__slots__})
+    role, *sets = row["role"].split(" ")
+    columns = {column: row[column] for column in _ACCESS_COLUMNS}
+    return AccessRecord(**columns, role=role, sets=frozenset(sets))
+
+
+def access_row(access: AccessRecord) -> dict[str, Any]:
+    """Return an Access row. The sets are part of the role, so that older hosts grant a limited user nothing."""
+    columns = {column: getattr(access, column) for column in _ACCESS_COLUMNS}
+    return {**columns, "role": " ".join((access.role, *sorted(access.sets)))}
 
 
 def read_event(row: Mapping[str, Any]) -> EventRecord:

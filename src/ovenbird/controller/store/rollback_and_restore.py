@@ -3,7 +3,7 @@
 The earlier state passes the same admission as an apply. This module neither waits nor sends.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from ovenbird.controller.store import proposals
@@ -16,6 +16,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Problem, Timeout
 from ovenbird.model.manifests.documents import Document
 from ovenbird.model.objects.kinds import Declared, Key
+from ovenbird.model.objects.metadata import set_of
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.objects.change import Admission
@@ -38,6 +39,22 @@ class EarlierState:
     """Marks to set."""
     is_backup: bool = False
     """Whether to restore objects even if they need hosts, zones or uplinks that the cluster lacks."""
+
+
+def within_sets(earlier: EarlierState, view: InventoryView, sets: Collection[str]) -> EarlierState:
+    """Return the part of an earlier state that has only objects which were and are in these sets."""
+    objects = {
+        key: old
+        for key, old in earlier.objects.items()
+        if all(set_of(each.spec) in sets for each in (old, view.get(key)) if each)
+    }
+
+    def is_own(each: AttachmentRecord) -> bool:
+        key = Key("Port", each.port)
+        port = objects.get(key) or view.get(key)
+        return port is not None and set_of(port.spec) in sets and not proposals.is_machine(each)
+
+    return replace(earlier, objects=objects, attachments=list(filter(is_own, earlier.attachments)))
 
 
 class Overtaken(Timeout):

@@ -24,7 +24,7 @@ from ovenbird.controller.events import (
 from ovenbird.controller.store import event_log, history, proposals, rollback_and_restore
 from ovenbird.controller.store.marks import overwrite_marks
 from ovenbird.controller.store.migration import keep_migrated
-from ovenbird.controller.store.proposals import ApplyOutcome, Guard
+from ovenbird.controller.store.proposals import NO_INTENT, ApplyOutcome, Guard, Intent
 from ovenbird.controller.store.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.store.state import DeclaredState, StateChange
 from ovenbird.controller.store.unpacking import unpack_first
@@ -42,6 +42,7 @@ from ovenbird.model.records.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, DeadlineExceeded, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.address_conflicts import ProbeResults
 from ovenbird.plan.admission.admit import admit_delete
+from ovenbird.plan.admission.ownership.sets import NO_CLAIM, Claim, claimed, pruned, require_deletable
 from ovenbird.plan.admission.uplinks import HostLinks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.databases.lineage import Lineage
@@ -306,6 +307,7 @@ class Store:
         joining: Collection[str] = (),
         interfaces: Mapping[str, HostLinks] | None = None,
         probed: ProbeResults | None = None,
+        intent: Intent = NO_INTENT,
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
@@ -317,9 +319,16 @@ class Store:
         def admit(state: DeclaredState) -> Callable[[], Admission]:
             observed = proposals.Observed(probed=probed, interfaces=interfaces, foreign=self._foreign())
             check = partial(proposals.admitted, state, self.cluster, joining=joining, capabilities=self._capabilities())
-            return lambda: check(items_of(documents), observed=observed)
 
-        propose = partial(proposals.propose_objects, dry_run=dry_run)
+            def admitted() -> Admission:
+                own = claimed(state.inventory, items_of(documents), intent.claim)
+                admission = check(own, deleted=pruned(state.inventory, own, intent.claim), observed=observed)
+                proposals.require_revision(state, admission, intent.if_revision)
+                return admission
+
+            return admitted
+
+        propose = partial(proposals.propose_request, dry_run=dry_run, detach=intent.detach, cause=intent.message)
         steps = Validation(admit=admit, guard=guard, propose=propose, dry_run=dry_run)
         return await self._change(steps, documents, timeout_s)
 
@@ -329,6 +338,7 @@ class Store:
         *,
         dry_run: bool = False,
         detach: bool = False,
+        claim: Claim = NO_CLAIM,
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
@@ -336,9 +346,13 @@ class Store:
         wanted = keys if isinstance(keys, Large) else tuple(keys)
 
         def admit(state: DeclaredState) -> Callable[[], Admission]:
-            return lambda: admit_delete(state.inventory, items_of(wanted))  # the thread must hold the snapshot itself
+            def admitted() -> Admission:
+                require_deletable(state.inventory, found := items_of(wanted), claim)
+                return admit_delete(state.inventory, found)
 
-        propose = partial(proposals.propose_deletion, dry_run=dry_run, detach=detach)
+            return admitted
+
+        propose = partial(proposals.propose_request, dry_run=dry_run, detach=detach)
         steps = Validation(admit=admit, guard=guard, propose=propose, dry_run=dry_run)
         return await self._change(steps, wanted, timeout_s)
 
@@ -363,6 +377,7 @@ class Store:
 
     async def _change(self, steps: Validation, items: Sized | Large[Any], timeout_s: float) -> ApplyOutcome:
         """Validate a change of some items beside the event loop, and commit it."""
+        steps = replace(steps, sets=event_log.requester_sets())
         if isinstance(items, Large):
             steps, objects = replace(steps, render=items.render), 0 if steps.dry_run else BULK_OBJECTS
         else:

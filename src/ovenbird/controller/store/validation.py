@@ -9,6 +9,7 @@ from functools import partial
 from ovenbird.controller.store.proposals import ApplyOutcome, Guard
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.writer import Proposal
+from ovenbird.plan.admission.ownership.limited_tokens import require_within
 from ovenbird.plan.objects.change import Admission, Change
 from ovenbird.plan.objects.inventory import Draft
 from ovenbird.process.background import lane_of_change
@@ -42,6 +43,20 @@ class Validation:
     dry_run: bool
     render: Callable[[ApplyOutcome], object] | None = None
     """That of a `Large` request."""
+    sets: frozenset[str] = frozenset()
+    """The sets to which the requester is limited, if any."""
+
+    def admission(self, state: DeclaredState) -> Callable[[], Admission]:
+        """Return `admit` with the check of the requester's sets, which nothing overrides."""
+        admit = self.admit(state)
+
+        def admitted() -> Admission:
+            admission = admit()
+            if self.sets:
+                require_within(admission, state.inventory, self.sets)
+            return admission
+
+        return admitted
 
 
 class Validator:
@@ -57,7 +72,7 @@ class Validator:
         async with self._planning if steps.render and steps.dry_run else nullcontext():
             with state.snapshot() as frozen:
                 if steps.render is None:
-                    admission = await lane.run(steps.admit(frozen))
+                    admission = await lane.run(steps.admission(frozen))
                 elif isinstance(found := await in_child(partial(_in_child, frozen, steps)), Admission):
                     admission = await lane.run(_with_view, found, frozen)
                 else:
@@ -74,7 +89,7 @@ def _guarded(admission: Admission, state: DeclaredState, guard: Guard | None) ->
 def _in_child(state: DeclaredState, steps: Validation) -> Admission | ApplyOutcome:
     """Return the rendered outcome, or no more of the admission than is needed to write it."""
     assert steps.render is not None
-    admission = steps.admit(state)()
+    admission = steps.admission(state)()
     if steps.dry_run or not admission:
         outcome = steps.propose(state, _guarded(admission, state, steps.guard)).outcome
         return ApplyOutcome(revision=outcome.revision, changes=(), rendered=steps.render(outcome))

@@ -28,6 +28,8 @@ class Spelling(Enum):
     """A string from a fixed set that is checked later."""
     SWITCH = "switch"
     """An optional mapping that enables a feature: true or a bare key is `{}`, and false is none."""
+    TEXTS = "texts"
+    """A mapping whose values are taken as they are written, even if they look like numbers."""
 
 
 _Rule = Callable[[Any, Path, Located], Any]
@@ -72,6 +74,8 @@ def _rule(kind: Any, marks: Sequence[Any] = ()) -> _Rule | None:
         return _rule(inner[0], (*marks, *inner[1:]))
     if Spelling.KEYWORD in marks:
         return partial(_keyword, None)
+    if Spelling.TEXTS in marks:
+        return _texts
     if origin in (Union, UnionType):
         rule = next(filter(None, map(_rule, inner)), None)
         return partial(_switch, rule) if rule and Spelling.SWITCH in marks else rule
@@ -97,6 +101,12 @@ def _boolean(value: Any, _path: Path, _located: Located) -> Any:
 def _keyword(known: Sequence[str] | None, value: Any, _path: Path, _located: Located) -> Any:
     word = value.strip().lower().replace("_", "-") if isinstance(value, str) else ""
     return word if word and (known is None or word in known) else value
+
+
+def _texts(value: Any, path: Path, located: Located) -> Any:
+    if not isinstance(value, dict):
+        return value
+    return {key: located.texts.get((*path, key), each) for key, each in value.items()}
 
 
 def _switch(rule: _Rule, value: Any, path: Path, located: Located) -> Any:

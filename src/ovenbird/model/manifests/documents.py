@@ -17,6 +17,7 @@ from ovenbird.model.input.explain import did_you_mean, explain, fields_at, name_
 from ovenbird.model.input.spellings import ignored_keys, normalized
 from ovenbird.model.input.yaml import Located, Path, load
 from ovenbird.model.input.yaml_text import yaml_documents
+from ovenbird.model.limits import MAX_MANIFEST_BYTES, MAX_OBJECTS, too_large_manifests, too_many_objects
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects.kinds import KINDS, Declared, Key, Router, Spec
 from ovenbird.model.problems import MAX_PROBLEMS, collapse_similar, count_text
@@ -81,6 +82,29 @@ def parse_documents(text: str, file: str = "") -> tuple[Document, ...]:
     if problems:
         raise bad_input(file, problems)
     return tuple(documents)
+
+
+def parse_files(files: Sequence[tuple[str, str]]) -> list[Document]:
+    """Return the documents of pairs of a file name and a text. Raises one UserError with the problems of all of them.
+
+    Large files take seconds: call this in a thread.
+    """
+    if sum(len(text) for _, text in files) > MAX_MANIFEST_BYTES:
+        raise too_large_manifests()
+    documents: list[Document] = []
+    problems: list[Problem] = []
+    names: list[str] = []
+    for file, text in files:
+        try:
+            documents += parse_documents(text, file)
+        except UserError as error:
+            problems += error.problems or [Problem(message=error.message, file=file, hint=error.hint)]
+            names.append(file)
+        if len(documents) > MAX_OBJECTS:
+            raise too_many_objects()
+    if problems:
+        raise bad_input(", ".join(filter(None, names)), problems)
+    return documents
 
 
 def bad_input(file: str, problems: Sequence[Problem]) -> UserError:
@@ -191,7 +215,7 @@ class _Reader:
     def _explain_fields(self, value: dict[str, Any]) -> None:
         for each in islice(value.keys() - _FIELDS, MAX_PROBLEMS + 1):
             if each == "metadata":
-                hint = "put 'name' at the top level, next to 'kind'"
+                hint = "put 'name' at the top level, next to 'kind', and 'labels' under 'spec'"
             elif each in _OUTPUT_ONLY_FIELDS:
                 hint = (
                     "this field is from the output of `ovenbird get -o json`; use `ovenbird get -o yaml` to "

@@ -27,6 +27,7 @@ from ovenbird.model.ipv6 import is_link_local, is_within
 from ovenbird.model.names import Domain, Name, Physnet
 from ovenbird.model.objects.cluster import ClusterSettings, HostSettings
 from ovenbird.model.objects.load_balancers import BalancedPort, LoadBalancer, Target
+from ovenbird.model.objects.metadata import NetworkObject
 from ovenbird.model.objects.qos import Qos
 from ovenbird.model.objects.router_external import RouterExternal
 from ovenbird.model.objects.security_groups import GroupNames, GroupRules
@@ -69,7 +70,7 @@ class Key(NamedTuple):
 MAX_MONITORS = 4
 
 
-class ExternalNetwork(Spec):
+class ExternalNetwork(NetworkObject):
     """A provider network: a physical network, or one VLAN of it, with its upstream router."""
 
     physnet: Physnet
@@ -121,11 +122,11 @@ class ExternalNetwork(Spec):
         return self
 
 
-class SecurityGroup(GroupRules, Spec):
+class SecurityGroup(GroupRules, NetworkObject):
     """Stateful firewall rules for the inbound and outbound traffic of the ports in the group."""
 
 
-class Network(Spec):
+class Network(NetworkObject):
     """A virtual layer 2 network with one subnet."""
 
     cidr: Cidr
@@ -295,7 +296,7 @@ class Route(Spec):
         return ":" in self.to
 
 
-class Router(Spec):
+class Router(NetworkObject):
     """A distributed router. With `external`, it has a gateway port that fails over between gateway hosts."""
 
     external: Annotated[RouterExternal | None, Field(json_schema_extra=_also_accept_list)] = None
@@ -357,7 +358,7 @@ class Router(Spec):
         return (self.external, *self.further) if self.external is not None else ()
 
 
-class Port(Spec):
+class Port(NetworkObject):
     """A logical switch port that connects a workload to a network."""
 
     network: Name
@@ -417,7 +418,7 @@ class Port(Spec):
         return self
 
 
-class FloatingIP(Spec):
+class FloatingIP(NetworkObject):
     """An external address that is mapped to one port (1:1 NAT)."""
 
     network: Name

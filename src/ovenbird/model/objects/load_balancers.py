@@ -7,6 +7,7 @@ from pydantic import Field
 from ovenbird.model.input.address_fields import Address, Address6, L4Port
 from ovenbird.model.input.spellings import Spelling
 from ovenbird.model.names import Name
+from ovenbird.model.objects.metadata import NetworkObject
 from ovenbird.model.objects.spec import Spec
 
 
@@ -41,7 +42,7 @@ class BalancedPort(Spec):
     """Backends across which new connections are distributed. A single target gives plain port forwarding."""
 
 
-class LoadBalancer(Spec):
+class LoadBalancer(NetworkObject):
     """An external or internal address whose TCP or UDP ports are each forwarded to one or more workloads (DNAT)."""
 
     network: Name

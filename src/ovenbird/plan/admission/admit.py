@@ -49,6 +49,7 @@ from ovenbird.plan.objects.security_groups import widenings
 
 _SUGGESTIONS = 5
 """Number of missing objects for which a similar name is suggested. A long list of names is unlikely to be typos."""
+_NETWORKS = "Network", "ExternalNetwork"
 _LINK_LOCAL = parse_subnet("169.254.0.0/16")
 
 
@@ -71,6 +72,8 @@ class AdmissionContext:
     foreign: ForeignAddresses = field(default_factory=dict)
     is_backup: bool = False
     """Whether the objects are from a backup, which must not be refused for what the hosts lack."""
+    is_offline: bool = False
+    """Whether there is no cluster, which may have the hosts and the further objects that the documents need."""
 
 
 UNKNOWN = AdmissionContext()
@@ -89,7 +92,7 @@ def admit(
     """Return the changes that applying the documents would make. Changed objects get `revision`.
 
     Objects with an unchanged spec keep their revision. Raises UserError (`bad_input`) with all problems, each at the
-    line of the field that caused it. `deleted` is for the return to an earlier state, in which nothing uses them.
+    line of the field that caused it. Raises Refused (`in_use`) if a remaining object uses one of `deleted`.
     """
     files = {document.file for document in documents}
     file = files.pop() if len(files) == 1 else ""
@@ -112,8 +115,9 @@ def admit(
         spec, old = changing[key].spec, changing[key].was or base.get(key)
         assigned = retained_assignment(old, spec, draft)
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
+    _require_unused(base, draft, deleted)
     reassigned = _release_stale_assignments(base, draft, changing, revision)
-    found = Findings(draft, changing, is_backup=around.is_backup)
+    found = Findings(draft, changing, is_backup=around.is_backup, is_offline=around.is_offline)
     check_empty_lists(base, draft, changing, found)
     check_split_rules(base, changing, found)
     objects = ObjectChecks(
@@ -127,6 +131,9 @@ def admit(
         RoutedChecks(view=draft, found=found, routed=around.routed).check_all(changing)
     if found.problems:
         raise bad_input(file, found.problems)
+    as_written = [warning for document in documents for warning in document.warnings]
+    if found.undeclared:  # the rest needs those objects
+        return Admission(warnings=tuple(collapse_similar((*as_written, *found.undeclared))))
     reserve_host_addresses(draft, (*changing, *reassigned), around.host_addresses)
     _reserve_foreign_addresses(draft, around.foreign)
     allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
@@ -138,7 +145,6 @@ def admit(
     keys = dict.fromkeys((*requested, *reassigned, *_in_deletion_order(deleted)))
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in keys)
     allocated += _renumbering_warnings(base, draft, reassigned)
-    as_written = (warning for document in documents for warning in document.warnings)
     warnings = (*collapse_similar((*as_written, *found.warnings)), *allocated)  # a template repeats its mistakes
     return Admission(changes=changes, warnings=warnings, widens=widenings(changes, base, draft), view=draft)
 
@@ -183,13 +189,20 @@ def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
         raise UserError(f"{first_few(unknown)} {verb} not exist", code="not_found", problems=problems)
     if problems := deletion_problems(deleted):
         raise Refused("Host and Cluster objects cannot be deleted with this command", code="host", problems=problems)
-    problems = [problem for key in sorted(deleted) if (problem := _in_use(key, deleted, base))]
-    problems += _broken_routes(base, deleted)
+    draft = Draft(base)
+    for key in deleted:
+        draft.remove(key)
+    _require_unused(base, draft, deleted)
+    return Admission(changes=tuple(change_of(key, base.get(key), None) for key in _in_deletion_order(deleted)))
+
+
+def _require_unused(base: Inventory, draft: Draft, deleted: Collection[Key]) -> None:
+    problems = [problem for key in sorted(deleted) if (problem := _in_use(key, draft))]
+    problems += _broken_routes(base, draft, deleted)
     if problems:
         names = first_few(list(dict.fromkeys(f"{problem.kind}/{problem.name}" for problem in problems)))
         hint = "change or delete the dependent objects first"
         raise Refused(f"{names} cannot be deleted: in use", code="in_use", hint=hint, problems=problems)
-    return Admission(changes=tuple(change_of(key, base.get(key), None) for key in _in_deletion_order(deleted)))
 
 
 def _in_deletion_order(keys: Iterable[Key]) -> list[Key]:
@@ -378,8 +391,10 @@ def _not_found(key: Key, base: Inventory | None) -> Problem:
     return Problem(message="does not exist", kind=key.kind, name=key.name, hint=hint)
 
 
-def _in_use(key: Key, deleted: set[Key], base: Inventory) -> Problem | None:
-    users = sorted(base.users(key) - deleted, key=natural_order)
+def _in_use(key: Key, draft: Draft) -> Problem | None:
+    users = sorted(draft.users(key), key=natural_order)
+    if key.kind in _NETWORKS and any(draft.get(Key(kind, key.name)) for kind in _NETWORKS):
+        users = [user for user in users if user.kind != "LoadBalancer"]  # it refers to either kind
     if not users:
         return None
     hint = (
@@ -392,11 +407,8 @@ def _in_use(key: Key, deleted: set[Key], base: Inventory) -> Problem | None:
     return Problem(message=f"is used by {first_few(users)}", kind=key.kind, name=key.name, hint=hint)
 
 
-def _broken_routes(base: Inventory, deleted: set[Key]) -> list[Problem]:
+def _broken_routes(base: Inventory, draft: Draft, deleted: Collection[Key]) -> list[Problem]:
     """Return a problem for each deleted network that contains the next hop of a static route."""
-    draft = Draft(base)
-    for key in deleted:
-        draft.remove(key)
     problems = []
     for key in sorted(deleted):
         network = base.spec(Network, key.name) if key.kind == "Network" else None

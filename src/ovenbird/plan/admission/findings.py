@@ -28,7 +28,17 @@ class FieldRef(NamedTuple):
 class Findings:
     """The problems and warnings of one request."""
 
-    def __init__(self, view: InventoryView, changing: Mapping[Key, Document], *, is_backup: bool = False) -> None:
+    def __init__(
+        self,
+        view: InventoryView,
+        changing: Mapping[Key, Document],
+        *,
+        is_backup: bool = False,
+        is_offline: bool = False,
+    ) -> None:
+        self.undeclared: list[Problem] = []
+        """Without a cluster: what would be a problem unless the cluster has further objects."""
+        self._is_offline = is_offline
         self.problems: list[Problem] = []
         self.warnings: list[Problem] = []
         self._is_backup = is_backup
@@ -53,8 +63,13 @@ class Findings:
 
         Hosts change after objects are accepted, so a backup can have this state. Its restore only gets a warning.
         """
-        record = self.warn if self._is_backup else self.problem
-        record(message, *places, hint=hint)
+        if not self._is_offline:
+            record = self.warn if self._is_backup else self.problem
+            record(message, *places, hint=hint)
+
+    def lacks_object(self, message: str, *places: FieldRef, hint: str = "") -> None:
+        """Record a problem that a further object would solve."""
+        (self.undeclared if self._is_offline else self.problems).append(self._at(message, places, hint))
 
     def warn(self, message: str, *places: FieldRef, hint: str = "") -> None:
         """Record a warning about something that is accepted but probably unintended."""
@@ -71,7 +86,8 @@ class Findings:
         """Record a reference to an object that neither exists nor is declared in the same request."""
         self._suggestions += 1
         hint = self._suggest(wanted) if self._suggestions <= _SUGGESTIONS else ""
-        self.problem(f"{wanted} does not exist", place, hint=hint)
+        message = f"{wanted} is not in the files" if self._is_offline else f"{wanted} does not exist"
+        self.lacks_object(message, place, hint=hint)
 
     def _nearest(self, wanted: Key) -> str:
         return did_you_mean(wanted.name, self._view.of_kind(wanted.kind)) or f"no {wanted.kind} is declared"

@@ -159,7 +159,7 @@ class Ipv6Checks:
                     f"the router is attached to {shown}{more}" if shown else "set cidr6 on one of the router's networks"
                 )
                 message = f"next hop {route.via} is unreachable: it is not in any of the router's networks"
-                self.found.problem(message, via, *(FieldRef(each, ("cidr6",)) for each, _ in prefixes), hint=hint)
+                self.found.lacks_object(message, via, *(FieldRef(each, ("cidr6",)) for each, _ in prefixes), hint=hint)
             elif self._is_own(key, router, there, prefix, route.via):
                 self.found.problem(f"next hop {route.via} is {key}'s own address", via, FieldRef(there, ("cidr6",)))
             if route.to == ANYWHERE6 and default is not None:

@@ -119,7 +119,7 @@ class TopologyChecks:
         more = f" and {len(subnets) - 5} more" if len(subnets) > 5 else ""
         hint = f"the router is attached to {shown}{more}" if subnets else "the router is not attached to any network"
         message = f"next hop {via} is unreachable: it is not in any of the router's networks"
-        self.found.problem(message, place, *(FieldRef(owner, ("cidr",)) for _, owner in subnets), hint=hint)
+        self.found.lacks_object(message, place, *(FieldRef(owner, ("cidr",)) for _, owner in subnets), hint=hint)
 
 
 def _overlapping(subnets: Iterable[AttachedSubnet]) -> Iterable[tuple[AttachedSubnet, AttachedSubnet]]:

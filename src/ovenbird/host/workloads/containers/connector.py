@@ -166,9 +166,10 @@ class Connector:
         known = self._known.get(request.port)
         until_s = DATABASES_S + (self._started_s if known else time.monotonic())
         try:
-            for client in (self._declared, self._southbound):
-                if not client.connected and (left_s := until_s - time.monotonic()) > 0:
-                    await client.wait_connected(timeout_s=left_s)
+            while time.monotonic() < until_s:
+                with suppress(OvsdbError):  # the databases may be starting or failing over
+                    return await self._confirmed_settings(request), True
+                await asyncio.sleep(5 * POLL_S)
             return await self._confirmed_settings(request), True
         except OvsdbError as error:
             if known is None:
