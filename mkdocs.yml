@@ -115,6 +115,8 @@ nav:
           - OvenbirdDown: runbooks/OvenbirdDown.md
           - OvenbirdElections: runbooks/OvenbirdElections.md
           - OvenbirdExhaustion: runbooks/OvenbirdExhaustion.md
+          - OvenbirdAddressPool: runbooks/OvenbirdAddressPool.md
+          - OvenbirdFailover: runbooks/OvenbirdFailover.md
           - OvenbirdGatewayDrained: runbooks/OvenbirdGatewayDrained.md
           - OvenbirdGatewayUnfit: runbooks/OvenbirdGatewayUnfit.md
           - OvenbirdHostGone: runbooks/OvenbirdHostGone.md

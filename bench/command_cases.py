@@ -19,7 +19,7 @@ UNTIMED = {
     **dict.fromkeys(("db acknowledge", "db convert", "db move-leader", "db restart", "ipsec"), _ONE_ROUTE),
     **dict.fromkeys((f"client {name}" for name in ("add", "confirm", "remove", "renew", "set", "show")), _ONE_ROUTE),
     **dict.fromkeys(("cert encrypt", "cert renew", "cert rotate-ca", "operation abort", "operation wait"), _ONE_ROUTE),
-    **dict.fromkeys(("ui", "agent"), "it never ends"),
+    **dict.fromkeys(("ui", "agent", "port capture"), "it runs until the user ends it"),
     **dict.fromkeys(("db import", "db recover"), "it needs another cluster, or one without a quorum"),
 }
 """The commands and groups without a case, and why."""
@@ -69,6 +69,8 @@ COMMANDS = (
     ),
     Command("port attach", f"{_FREE} --node n1"),
     Command("port detach", _FREE),
+    Command("port top"),
+    Command("port drops", _PORT),
     *(Command(f"gateway {name}", "g1 --dry-run") for name in ("drain", "undrain")),
     Command("gateway move", "r0 --to g2 --dry-run"),
     Command("gateway rebalance", "--dry-run"),

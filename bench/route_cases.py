@@ -15,7 +15,9 @@ _DRY = {"dry_run": True}
 _ONLY_BETWEEN_HOSTS = "hosts call it with their own keys, and its size does not depend on the site"
 _CHANGES_KEYS = "it has no dry run, and `scripts/test-all lab-certificates` covers its operation"
 UNTIMED = {
-    **dict.fromkeys(("GET /v1/trusted", "GET /v1/authority", "POST /v1/logs"), _ONLY_BETWEEN_HOSTS),
+    **dict.fromkeys(
+        ("GET /v1/trusted", "GET /v1/authority", "POST /v1/logs", "POST /v1/inspections"), _ONLY_BETWEEN_HOSTS
+    ),
     **dict.fromkeys(
         (f"POST /v1/{name}" for name in ("join", "certificate", "witness", "peers", "membership", "leave")),
         _ONLY_BETWEEN_HOSTS,
@@ -23,6 +25,7 @@ UNTIMED = {
     **dict.fromkeys(
         (f"POST /v1/certificates/{name}" for name in ("renew", "rotate-authority", "own-authority")), _CHANGES_KEYS
     ),
+    "POST /v1/ports/{name}/capture": "it lasts as long as the user chooses",
     "GET /v1/events/stream": "it never ends, and sends what `GET /v1/events` does",
 }
 """The routes without a case, and why."""
@@ -112,16 +115,19 @@ def _objects(site: Site, rows: Any) -> Iterator[Case]:
 
 def _reading() -> Iterator[Case]:
     lists = "objects schema attachments guests gateways gateways/history status check audit events page openapi.json"
-    lists += " hosts operations losses upgrade certificates clients access"
+    lists += " hosts operations losses upgrade certificates clients access traffic"
     yield from (Case(f"GET /v1/{name}") for name in lists.split())
     checks = "live ready nb/leader sb/leader ovenbird/leader northd/active"
     yield from (Case(f"GET /health/{name}") for name in checks.split())
     yield from map(Case, ("GET /metrics", "GET /page"))
     yield Case("GET /health/gateway/{router}", path="/health/gateway/r0")
+    for name, query in (("search", f"q={port_name(0, 1)}"), ("thing", "about=Router/r0"), ("events", "about=Host/g1")):
+        yield Case(f"GET /v1/page/{name}", path=f"/v1/page/{name}?{query}")
     yield Case("GET /v1/context", is_refused=True)
     yield Case("GET /v1/databases/{name}/leader", path="/v1/databases/sb/leader")
     yield Case("GET /v1/hosts/{name}/loss", path="/v1/hosts/g1/loss")
     yield Case("GET /v1/security-groups/{name}/counters", path="/v1/security-groups/r0-web/counters")
+    yield Case("GET /v1/ports/{name}/drops", path=f"/v1/ports/{port_name(0, 0)}/drops")
     for label in ("first", "second"):
         yield Case("GET /v1/trace", path=f"/v1/trace?from={port_name(0, 1)}&to=192.0.2.1", label=label)
     yield Case("POST /v1/connectivity", {"ports": [port_name(0, 0), port_name(0, 1)]})

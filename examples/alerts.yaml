@@ -110,13 +110,21 @@ groups:
           page: docs/runbooks/OvenbirdHostGone.md
 
       - alert: OvenbirdRouterDown
-        expr: max without (instance) (ovenbird_reasons{rule=~"(foreign_)?router.no_gateway"}) > 0
+        expr: max without (instance) (ovenbird_reasons{rule=~"(foreign_)?router.no_gateway|router.not_forwarding"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Routers have no active gateway ({{ $labels.rule }}: {{ $value }}). Run `ovenbird gateway list` to see the state of the gateways."
+          summary: "Routers have no gateway that forwards ({{ $labels.rule }}: {{ $value }}). Run `ovenbird gateway list` to see the state of the gateways."
           description: "North-south traffic of these routers is down."
           page: docs/runbooks/OvenbirdRouterDown.md
+
+      - alert: OvenbirdFailover
+        expr: count without (router) (max without (instance) (increase(ovenbird_router_failovers_total[10m])) > 0)
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $value }} routers have failed over in the last 10 minutes. Run `ovenbird gateway history` to see why."
+          description: "Their external traffic was interrupted briefly."
+          page: docs/runbooks/OvenbirdFailover.md
 
       - alert: OvenbirdDataPath
         # A host that is down is left to OvenbirdHostGone, missing measurements to OvenbirdDegraded.
@@ -185,6 +193,15 @@ groups:
           summary: "Workloads are using up a shared resource. Run `ovenbird status` to see which, and who uses it."
           description: "New connections fail once a conntrack table or the SNAT ports are full."
           page: docs/runbooks/OvenbirdExhaustion.md
+
+      - alert: OvenbirdAddressPool
+        expr: max without (instance) (ovenbird_addresses_used / ovenbird_addresses) >= 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the addresses of {{ $labels.network }} are in use. Run `ovenbird get --network {{ $labels.network }}` to see their users."
+          description: "When none is left, new objects in that network are refused."
+          page: docs/runbooks/OvenbirdAddressPool.md
 
       - alert: OvenbirdNoStandby
         expr: max without (instance) (sum without (rule) (ovenbird_reasons{rule=~"router.last_gateway|router.drained_standby"})) > 0

@@ -98,7 +98,8 @@ _CLUSTER = _files(
     "lab/cluster",
     "hosts/api_contract hosts/central hosts/encryption hosts/operations hosts/pause hosts/shutdown hosts/upgrade"
     " hosts/users networks/floods networks/provider_networks networks/routers networks/tunnels networks/vlans"
-    " status/bundle status/check status/monitoring status/status workloads/workloads workloads/workloads_running",
+    " status/bundle status/check status/monitoring status/status workloads/workloads workloads/workloads_running"
+    " workloads/inspection",
 )
 _FAILOVER = _files(
     "lab/cluster",

@@ -28,10 +28,10 @@ WIDTH = 120
 MAX_SMALL_KEYS = 4
 SECTIONS = {
     "Declared objects": "apply delete rollback history restore objects foreign wait schema",
-    "Workloads": "attachments guests",
+    "Workloads": "attachments guests traffic ports",
     "Gateways": "gateways",
     "Status and troubleshooting": (
-        "status check hosts/{name}/loss audit trace connectivity security-groups hosts/logs logs"
+        "status check hosts/{name}/loss audit trace connectivity security-groups hosts/logs logs inspections"
     ),
     "Events and monitoring": "events metrics health page openapi.json",
     "Hosts and databases": "hosts databases",
@@ -43,7 +43,7 @@ SECTIONS = {
     "Join endpoints": "trusted authority join certificate witness peers membership leave",
 }
 """Heading -> the beginnings of its paths, without /v1. The first match applies."""
-NOT_OUTLINED = ("/v1/page", "/v1/schema", "/v1/openapi.json")
+NOT_OUTLINED = ("/v1/page", "/page/search", "/page/events", "/page/thing", "/v1/schema", "/v1/openapi.json")
 """Their formats are internal or standard. The bodies of the join endpoints are not outlined either."""
 CONVENTIONS = [get_args(each)[1].description for each in (DryRun, Force, Wait)]
 """The descriptions of keys that the page explains once, for all endpoints."""

@@ -8,14 +8,23 @@
     - name: Ask every host for its cluster, also those outside --limit
       ovenbird.cluster.membership_info:
       delegate_to: "{{ item }}"
-      loop: "{{ groups.ovenbird }}"
-      run_once: true # noqa: run-once[task]
+      loop: "{{ [inventory_hostname] + (outside_limit if inventory_hostname == ansible_play_hosts_all[0] else []) }}"
+      vars:
+        outside_limit: "{{ groups.ovenbird | reject('in', ansible_play_hosts_all) | list }}"
       ignore_unreachable: true
       register: ovenbird_answers
 
     - name: Require that there is one cluster, or certainly none
       ansible.builtin.set_fact:
-        ovenbird_found: "{{ ovenbird_answers.results | ovenbird.cluster.survey(hostvars) }}"
+        ovenbird_found: "{{ results | flatten | ovenbird.cluster.survey(hostvars) }}"
+      vars:
+        results: "{{ ansible_play_hosts_all | map('extract', hostvars, ['ovenbird_answers', 'results']) | list }}"
+      run_once: true # noqa: run-once[task]
+
+    - name: Leave out a host that did not answer, because it may be a member
+      ansible.builtin.fail:
+        msg: This host did not answer. Run the playbook again when it is back.
+      when: inventory_hostname in ovenbird_found.silent
 
 - name: Prepare the hosts
   hosts: ovenbird

@@ -114,7 +114,7 @@ def test_reinstalled_first_host_joins_the_cluster_of_the_others(site, control):
     site.lose("h1")
     site.boot_new("h1", root=root_with_all(DEBIAN))
     site.install("h1")
-    refused = site["h1"].run("ovenbird", "init", "--peers", f"{site['h2'].address},{site['h4'].address}")
+    refused = site["h1"].run("ovenbird", "init", "--peers", f"{site['h2'].address},{site['h3'].address}")
     assert (refused.status, refused.stderr.count("is in a cluster")) == (3, 2), refused
     control.add(site["h1"])
     assert control.succeeds("--check", "--limit", "h1") == {"h1"}
@@ -122,8 +122,15 @@ def test_reinstalled_first_host_joins_the_cluster_of_the_others(site, control):
     assert uuids(site) == before
 
 
+def test_member_that_does_not_answer_fails_the_run(site, control):
+    control.disconnect("h1")
+    play = control.play()
+    control.add(site["h1"])
+    assert (play.is_ok, play.changed, "This host did not answer" in play.output) == (False, set(), True), play.output
+
+
 def test_two_clusters_are_refused(site, control):
-    site["h4"].do("systemctl", "stop", "ovenbird")
-    site["h4"].path(UUID_FILE).write_text(f"{uuid4()}\n")
+    site["h3"].do("systemctl", "stop", "ovenbird")
+    site["h3"].path(UUID_FILE).write_text(f"{uuid4()}\n")
     play = control.play()
     assert (play.is_ok, play.changed, "different clusters" in play.output) == (False, set(), True), play.output

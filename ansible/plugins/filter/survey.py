@@ -18,7 +18,7 @@ options:
 
 
 def survey(results: Sequence[Mapping[str, Any]], hostvars: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `members` and `central`."""
+    """Return `members`, `central` and `silent`."""
     answers = {each["item"]: each for each in results if "is_member" in each}
     members = {name: each for name, each in answers.items() if each["is_member"]}
     clusters: dict[str, list[str]] = {}
@@ -30,7 +30,8 @@ def survey(results: Sequence[Mapping[str, Any]], hostvars: Mapping[str, Any]) ->
             f"the hosts belong to different clusters: {found}. Nothing was changed. "
             "Run `ovenbird host reset` on those of the wrong one, or remove them from the inventory"
         )
-    if not members and (silent := [each["item"] for each in results if each["item"] not in answers]):
+    silent = [each["item"] for each in results if each["item"] not in answers]
+    if silent and not members:
         raise AnsibleFilterError(
             f"no cluster is created, because {', '.join(silent)} did not answer and may be in one. "
             "Start them, or remove them from the inventory"
@@ -44,7 +45,7 @@ def survey(results: Sequence[Mapping[str, Any]], hostvars: Mapping[str, Any]) ->
         candidates, lack = staying, "no host has the role central in ovenbird_roles"
     if not candidates:
         raise AnsibleFilterError(lack)
-    return {"members": list(members), "central": candidates[0]}
+    return {"members": list(members), "central": candidates[0], "silent": silent}
 
 
 class FilterModule:

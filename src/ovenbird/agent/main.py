@@ -283,7 +283,7 @@ class Agent:
             self._service = service
             service.follow_hosts(self._cluster)
             socket, layout = self._layout.api_socket, self._layout
-            calls = await load_calls(service, layout)
+            calls = await load_calls(service, layout, self._workload_interfaces)
             from ovenbird.operations.procedures import run_operations  # loaded with the API, in a thread
 
             async with asyncio.TaskGroup() as group:
@@ -292,6 +292,9 @@ class Agent:
                     supervise_task("remote-api", lambda: serve_network(service, self._host, layout, calls))
                 )
                 group.create_task(supervise_task("operations", lambda: run_operations(service, layout)))
+
+    def _workload_interfaces(self) -> Mapping[str, str]:
+        return self.chassis.ports.workloads() if self.chassis is not None else {}
 
     def _may_lead(self) -> bool:
         """Whether this host's controller may become active. In active-backup mode, only on the active host."""
@@ -374,7 +377,7 @@ class Agent:
             return
         from ovenbird.agent.status.metrics import MetricsServer
 
-        monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts)
+        monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts, self._workload_interfaces)
         self._add("metrics", monitored.run_socket)
         if self._cluster.tls:
             self._add("monitoring-api", monitored.run_port)

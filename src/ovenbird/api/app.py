@@ -39,8 +39,10 @@ from ovenbird.api.http.boundary import JsonResponse, endpoint, on_http_exception
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.http.connections import USER
 from ovenbird.api.http.replies import DryRunOnly, Empty
+from ovenbird.api.inspection.routes import inspection_calls
 from ovenbird.api.ipsec.routes import ipsec_routes
 from ovenbird.api.monitoring.monitors import Monitors, monitor_routes
+from ovenbird.api.monitoring.web_directory import WebDirectory, directory_calls
 from ovenbird.api.monitoring.web_ui import WebUi, web_ui_calls
 from ovenbird.api.objects.foreign import describe_foreign
 from ovenbird.api.objects.lists import ObjectLists
@@ -287,6 +289,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *history_calls(service),
         *restore_hosts_calls(service),
         *log_calls(service),
+        *inspection_calls(service),
         *operation_calls(service, layout),
         *pause_calls(service),
         *loss_calls(service),
@@ -301,6 +304,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *client_calls(service),
         *event_calls(events),
         *web_ui_calls(WebUi(service, monitors, events)),
+        *directory_calls(WebDirectory(service, monitors.reporter, events)),
         *monitor_routes(monitors),
     ]
     for call in calls:

@@ -15,17 +15,19 @@ from ovenbird.api.objects.address_conflicts import FreeAddresses
 from ovenbird.api.objects.objects import outcome_response, without_host_passwords
 from ovenbird.api.objects.schemas import Apply, Delete, File, Outcome
 from ovenbird.controller.service import ControllerService
-from ovenbird.controller.store.event_log import current_requester, is_administrator
+from ovenbird.controller.store.event_log import current_requester, is_administrator, requester_sets
 from ovenbird.controller.store.proposals import ApplyOutcome, Guard, Intent
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.validation import Large
-from ovenbird.model.errors import Problem
+from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.layout import Layout
-from ovenbird.model.manifests.documents import Document, parse_files
+from ovenbird.model.manifests.documents import Document, parse_files, spec_to_json
 from ovenbird.model.objects.kinds import Key
+from ovenbird.model.redaction import secrets_in
 from ovenbird.operations.databases.raft_members import RaftMembers
 from ovenbird.operations.guards import without_conflicts
 from ovenbird.operations.workload_guards import guarded, reported_interfaces, with_workload_warnings
+from ovenbird.plan.admission.address_conflicts import ProbeRequired, ProbeResults
 from ovenbird.plan.admission.hosts import check_remote
 from ovenbird.plan.admission.ownership.sets import Claim
 from ovenbird.plan.objects.change import Admission
@@ -67,6 +69,8 @@ class Changes:
             documents = Large(partial(pickle.loads, packed), respond)
         else:
             known = documents = await lane_of_change(dry_run=body.dry_run).run(_parsed, body.documents)
+        if not sees_passwords:
+            _refuse_passwords(known)
         apply = partial(service.store.apply, documents, dry_run=body.dry_run, intent=_intent(body))
         quorum_warnings = await self._members.check_roles(known, partial(apply, dry_run=True))
         apply = partial(apply, interfaces=None if force else reported_interfaces(service))
@@ -75,11 +79,19 @@ class Changes:
         if not body.dry_run and (leaving := [host for _, host in self._members.losing_members(known)]):
             await apply(dry_run=True, guard=_authorized(None))
             await self._members.transfer_leadership(*leaving)
-        outcome = await self._addresses.probing(
-            lambda probed: guarded(
-                service, lambda guard: apply(guard=_authorized(checked(guard)), probed=probed), force=force
-            )
-        )
+
+        async def attempt(probed: ProbeResults | None) -> ApplyOutcome:
+            try:
+                return await guarded(
+                    service, lambda guard: apply(guard=_authorized(checked(guard)), probed=probed), force=force
+                )
+            except ProbeRequired:
+                if requester_sets():
+                    await apply(dry_run=True)  # no gateway sends probes for a change that the token may not make
+                raise
+
+        by = current_requester.get()
+        outcome = await (self._addresses.probing(attempt) if by is None or by.may_change else attempt(None))
         return await _response(outcome, respond, dry_run=body.dry_run)
 
     async def delete(self, request: Request, body: Delete) -> JsonResponse[Outcome]:
@@ -107,8 +119,16 @@ class Changes:
             return await in_child(parse)
 
 
+def _refuse_passwords(documents: Sequence[Document]) -> None:
+    """Raise Refused for a host with a password, because its plan would tell whether that is the stored one."""
+    for each in documents:
+        if each.kind == "Host" and any(secrets_in(spec_to_json(each.spec))):
+            message = f"{each.key} has a password, so only an administrator may plan it"
+            raise Refused(message, code="role", hint="move the password to a file: see `ovenbird docs bgp`")
+
+
 def _intent(body: Apply) -> Intent:
-    message = " ".join(body.message.split())
+    message = " ".join("".join(filter(str.isprintable, word)) for word in body.message.split())
     return Intent(
         claim=Claim(set=body.set or "", prunes=body.prune, takes_over=body.take_over),
         if_revision=body.if_revision,

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from ovenbird.api.monitoring.monitors import Monitors
     from ovenbird.controller.service import ControllerService
     from ovenbird.host.workloads.containers.connector import Connector
+    from ovenbird.host.workloads.inspection.counters import Interfaces
 
 SOCKET_MODE = 0o660
 BACKLOG = 128
@@ -36,19 +37,19 @@ DATABASE_WAIT_S = 5.0
 """Clients are better served by another host until this one has read the database, but monitoring must see why not."""
 
 
-async def load_calls(service: ControllerService, layout: Layout) -> Sequence[Call]:
+async def load_calls(service: ControllerService, layout: Layout, interfaces: Interfaces = dict) -> Sequence[Call]:
     """Return the endpoints for `serve` and `serve_network`. `layout` locates this host's control sockets."""
-    monitors = await load_monitors(service, layout)
+    monitors = await load_monitors(service, layout, interfaces)
     module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.app")
     calls: Sequence[Call] = module.calls_of(service, monitors)
     return calls
 
 
-async def load_monitors(service: ControllerService, layout: Layout) -> Monitors:
+async def load_monitors(service: ControllerService, layout: Layout, interfaces: Interfaces = dict) -> Monitors:
     """Return the handlers of the monitoring endpoints."""
     module = await import_web_module("ovenbird.api.monitoring.monitors")
     monitors: Monitors = module.Monitors(
-        service, sys.modules["ovenbird.api.status.status"].StatusReporter(service, layout)
+        service, sys.modules["ovenbird.api.status.status"].StatusReporter(service, layout), interfaces
     )
     return monitors
 

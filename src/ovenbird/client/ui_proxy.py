@@ -8,7 +8,7 @@ including those that use DNS rebinding.
 import http.client
 import json
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Protocol
@@ -21,7 +21,8 @@ from ovenbird.model.errors import OvenbirdError, Unavailable
 ADDRESS = "127.0.0.1"
 RESPONSE_TIMEOUT_S = 15.0
 """The event stream sends a keepalive every 5 s."""
-FORWARDED_PATHS = {"": "/page", "v1/page": "/v1/page", "v1/events/stream": "/v1/events/stream"}
+_DATA_PATHS = "page", "page/search", "page/events", "page/thing", "traffic", "events/stream"
+FORWARDED_PATHS = {"": "/page", **{f"v1/{path}": f"/v1/{path}" for path in _DATA_PATHS}}
 """The paths that are forwarded, and their API paths."""
 DRILLS, DRILL = "drills", "drill"
 """The paths that the proxy serves itself: the list of drill reports, and one report."""
@@ -36,6 +37,8 @@ _FORWARDED_HEADERS = (
     "X-Content-Type-Options",
 )
 _CHUNK = 65536
+_WAITING_PAGE = b"""<!doctype html><meta http-equiv="refresh" content="3"><title>? Ovenbird</title>
+<p>No central host is available. This page reloads until one is; <code>ovenbird status</code> says why."""
 
 
 UpstreamResponse = tuple[http.client.HTTPConnection, http.client.HTTPResponse]
@@ -56,9 +59,10 @@ class UiProxy(ThreadingHTTPServer):
 
     daemon_threads = True
 
-    def __init__(self, servers: Sequence[Server], port: int, reports: Reports) -> None:
+    def __init__(self, find_servers: Callable[[], Sequence[Server]], port: int, reports: Reports) -> None:
         """Listen on `port`, or on any free port if it is 0. Raises OSError."""
-        self.servers = tuple(servers)
+        self._find_servers = find_servers
+        self.servers = tuple(find_servers())
         self.reports = reports
         self.secret = secrets.token_urlsafe(16)
         super().__init__((ADDRESS, port), _ProxyHandler)
@@ -73,6 +77,24 @@ class UiProxy(ThreadingHTTPServer):
 
         The response of a partitioned host is used only if no other host responds. Raises Unavailable.
         """
+        try:
+            found = self._forward_once(path, headers)
+        except Unavailable:
+            if not self._learn_servers():
+                raise
+            return self._forward_once(path, headers)
+        if found[1].getheader(CUT_OFF_HEADER):
+            self._learn_servers()
+        return found
+
+    def _learn_servers(self) -> bool:
+        """Return whether the servers have changed, as the sockets of a lab do when its hosts restart."""
+        known = set(self.servers)
+        with suppress(OvenbirdError):
+            self.servers = tuple(self._find_servers())
+        return set(self.servers) != known
+
+    def _forward_once(self, path: str, headers: dict[str, str]) -> UpstreamResponse:
         failures: list[str] = []
         cut_off: UpstreamResponse | None = None
         for server in self.servers:
@@ -122,11 +144,10 @@ class _ProxyHandler(BaseHTTPRequestHandler):
         else:
             self.send_error(404, "Not Found", "no such report; `ovenbird ui --reports` sets the report directory")
 
-    def _send(self, body: bytes, kind: str) -> None:
-        self.send_response(200)
-        for name, value in zip(
-            _FORWARDED_HEADERS, (kind, _REPORT_CSP, "no-store", "no-referrer", "nosniff"), strict=True
-        ):
+    def _send(self, body: bytes, kind: str, *, status: int = 200) -> None:
+        self.send_response(status)
+        policy = _REPORT_CSP if status == 200 else "default-src 'none'"  # a sandbox would keep it from reloading
+        for name, value in zip(_FORWARDED_HEADERS, (kind, policy, "no-store", "no-referrer", "nosniff"), strict=True):
             self.send_header(name, value)
         with suppress(OSError):  # the browser has disconnected
             self.end_headers()
@@ -137,7 +158,10 @@ class _ProxyHandler(BaseHTTPRequestHandler):
         try:
             connection, response = self.server.forward(path, {"Last-Event-ID": last} if last else {})
         except Unavailable as error:
-            self.send_error(502, "Bad Gateway", f"{error.message}: {error.evidence}")
+            if path.partition("?")[0] == FORWARDED_PATHS[""]:
+                self._send(_WAITING_PAGE, "text/html; charset=utf-8", status=502)
+            else:
+                self.send_error(502, "Bad Gateway", error.message)
             return
         try:
             self._relay(response)

@@ -99,6 +99,14 @@ def healthy(**changes):
     return replace(seen, **changes)
 
 
+def without_uplink(gateway):
+    fitness = GatewayHealthReport(
+        physnets={"ext": {"uplink": CheckResult(State.BAD, "eth1 has no carrier", since_s=0)}}
+    )
+    report = Report(facts=HostFacts(fitness=fitness), host_now_s=10)
+    return healthy(routers=(router(physnet="ext"),), reports={gateway: report})
+
+
 def nb(*states):
     return healthy(databases=(database(states=states), database("sb"), database("ovenbird")))
 
@@ -275,6 +283,7 @@ TRIGGERS = {
     "chassis.undeclared": (chassis("n2", declared=False), HealthStatus.DEGRADED),
     "bfd.down": (with_bfd(g1_n1=False), HealthStatus.DEGRADED),
     "bfd.unknown": (with_bfd(g1_g2=None, g2_g1=None), HealthStatus.DEGRADED),
+    "router.not_forwarding": (without_uplink("g1"), HealthStatus.DOWN),
     "router.no_gateway": (healthy(routers=(router(active=""),)), HealthStatus.DOWN),
     "router.unknown": (healthy(routers=(router(active=None),)), HealthStatus.DEGRADED),
     "router.moved": (healthy(routers=(router(active="g2"),)), HealthStatus.DEGRADED),

@@ -129,3 +129,11 @@ def test_each_repair_is_reported_exactly_once():
         new(read_reported_state(changes(reported, ReportedState(), host_views(), {}, 0)[1].to_text()), host_views(5, 6))
         == []
     ), "an agent that does not report"
+
+
+def test_end_of_a_fault_has_its_duration_even_under_another_controller():
+    lost, back = ReportedState(troubles={("host.lost", "c2"): "no heartbeat"}), ReportedState()
+    _, reported, _ = changes(ReportedState(), lost, NOBODY, {("host.lost", "c2"): 0}, 4, now_ms=1_004_000)
+    stored = read_reported_state(reported.to_text())
+    (event,), _, _ = changes(stored, back, NOBODY, {("host.lost", "c2"): 50}, 53, now_ms=1_115_000)
+    assert event.text == "c2 is reachable again, after 1 min 52 s"

@@ -41,7 +41,9 @@ from tests.core.status.health_support import (
     unanswered,
     with_bfd,
     withdrawn,
+    without_uplink,
 )
+from tools import health_reference
 
 from ovenbird.model.reports.facts import (
     BgpReport,
@@ -73,6 +75,7 @@ from ovenbird.plan.status.observation import (
     UnlearnedAddress,
 )
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.databases import database_rules
 
 NEAR_MISSES = {
@@ -143,6 +146,7 @@ NEAR_MISSES = {
     "bfd.down": with_bfd(g1_g2=None),
     "bfd.unknown": with_bfd(g1_g2=None),
     "router.no_gateway": healthy(routers=(router(active=None),)),
+    "router.not_forwarding": without_uplink("g2"),
     "router.unknown": healthy(routers=(router(active=""),)),
     "router.moved": healthy(routers=(router(gateways=(("g1", 5),)),)),
     "router.last_gateway": healthy(routers=(router(gateways=(("g1", 5),)),)),
@@ -194,13 +198,16 @@ def test_every_warning_is_documented():
     assert rules == documented - {"client.certificate", "client.addresses"}
 
 
-def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
-    root = Path(__file__).parents[3]
-    documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/reference/health.md").read_text(), re.MULTILINE))
-    package = root / "src/ovenbird/plan/status"
+def test_manual_has_the_declared_rules():
+    page = health_reference.PAGE.read_text()
+    assert health_reference.with_current_tables(page) == page, "run `python -m tools.health_reference`"
+    assert all(rule.meaning and rule.impact and rule.remedy for rule in Rule)
+
+
+def test_every_rule_has_an_example_and_a_near_miss():
+    package = Path(__file__).parents[3] / "src/ovenbird/plan/status"
     sources = {path.stem: path.read_text() for path in (package / "assessment.py", *package.glob("rules/*.py"))}
-    rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', WARNING.sub("", text))) for name, text in sources.items()}
-    assert set().union(*rules.values(), TRIGGERS) - documented == set()
+    rules = {name: {Rule[each] for each in re.findall(r"Rule\.([A-Z_]+)", text)} for name, text in sources.items()}
     here = rules["assessment"] | rules["databases"] | rules["hosts"] | rules["gateways"]
     assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)
 

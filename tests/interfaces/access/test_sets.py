@@ -20,7 +20,8 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
 from ovenbird.pki.tokens import read_login
 
-PUBLIC = "{kind: ExternalNetwork, name: public, spec: {physnet: ext, cidr: 172.16.0.0/24}}"
+POOL = "172.16.0.100-172.16.0.199"
+PUBLIC = f"{{kind: ExternalNetwork, name: public, spec: {{physnet: ext, cidr: 172.16.0.0/24, pool: {POOL}}}}}"
 FLOATING = "{kind: FloatingIP, name: shop, spec: {network: public, port: shop}}"
 
 
@@ -124,6 +125,8 @@ def test_pipeline_applies_the_approved_plan_refuses_a_conflict_and_closes_what_i
         ("Network", "new", "cidr: 10.9.0.0/24, physnet: ext, vlan: 9"),
         ("Network", "new", "cidr: 10.9.0.0/24, router: blog"),
         ("Network", "new", "cidr: 10.9.0.0/24, security_groups: blog"),
+        ("Router", "new", "external: {network: public, snat: false}"),
+        ("Router", "new", "external: {network: public, address: 172.16.0.5}"),
         ("Port", "new", "network: blog"),
         ("Port", "new", "network: shop, security_groups: blog"),
         ("Port", "new", "network: shop, parent: blog, vlan: 5"),
@@ -222,13 +225,17 @@ def test_pruning_has_the_guards_of_delete(root):
         apply(root, without_port, set="shop", prune=True, detach=True)
 
 
-@pytest.mark.parametrize("case", ["empty", "only comments", "broken link", "skipped subdirectory", "missing"])
+@pytest.mark.parametrize(
+    "case", ["empty", "only comments", "broken link", "skipped subdirectory", "missing", "submodule"]
+)
 def test_incomplete_folder_prunes_nothing(encrypted, root, tmp_path, case):
     folder, before = tmp_path / "shop", names(root)
     if case != "missing":
         (folder / "deep/er").mkdir(parents=True)
     if case == "only comments":
         (folder / "a.yaml").write_text("# to do\n")
+    if case == "submodule":
+        (folder / "a.yaml").write_text("{kind: SecurityGroup, name: new}")
     if case in ("broken link", "skipped subdirectory"):
         (folder / "a.yaml").write_text("{kind: SecurityGroup, name: new}")
         (folder / "deep/er/b.yaml").symlink_to("/nowhere")
@@ -248,3 +255,9 @@ def test_get_selects_and_its_export_keeps_the_sets(encrypted, root):
     assert selected("-l", "tier=1,team!=blog") == selected("--description", "clos", "--set", "shop")
     assert selected("-l", "team=shop,tier,!other") == ["SecurityGroup/shop"]
     assert {each["action"] for each in apply(root, get("-o", "yaml"))["changes"]} == {"unchanged"}
+
+
+def test_renewal_does_not_lift_the_limit_by_mistake(root):
+    login(root, "operate", "shop")
+    with pytest.raises(Refused, match="is limited to sets"):
+        root.post("/v1/access", {"name": "operate-shop", "role": "operate"})

@@ -43,13 +43,11 @@ DECLARED = """
 {kind: FloatingIP, name: web, spec: {network: public, port: vm1}}
 """
 FREE_FORM = {
-    "DeclaredObject.spec",
-    "ObjectDetails.spec",
     "NorthboundRow.columns",
     "OperationInfo.arguments",
     "OperationInfo.result",
 }
-"""Objects in responses whose keys depend on the kind, the table or the operation."""
+"""Objects in responses whose keys depend on the table or the operation."""
 ELSEWHERE = {
     "POST /v1/certificates/own-authority",  # tests/lab/access/test_certificates.py
     "POST /v1/certificates/rotate-authority",  # the same code builds its response

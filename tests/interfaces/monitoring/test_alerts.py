@@ -12,6 +12,7 @@ import yaml
 
 from ovenbird.cli.main import LazyGroup
 from ovenbird.cli.manual import examples
+from ovenbird.plan.status.rule import Rule
 
 RULES = examples()["alerts"]
 DOCS = RULES.parents[1] / "docs"
@@ -25,6 +26,8 @@ LATELY = "0x2 1x2000"
 """A condition that has not lasted long enough at evaluation time."""
 NO_NORTHD = {'northd_active{instance="a",host="c1"}': "0x2000", 'northd_active{instance="a",host="c2"}': "0x2000"}
 MEMBER = 'database_member_{}{{instance="{}",database="nb",host="{}"}}'
+FAILOVERS = 'router_failovers_total{instance="a",router="r1"}'
+POOL, USED = {'addresses{instance="a",network="blue"}': "100x2000"}, 'addresses_used{instance="a",network="blue"}'
 REASON = 'reasons{{instance="a",rule="{}"}}'
 NO_TARGET = 'load_balancer_down{{instance="a",load_balancer="web",cause="{}"}}'
 
@@ -118,6 +121,8 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
         {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): "1x2000"},
         {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): LATELY},
     ),
+    "Failover": (5, {FAILOVERS: "0 0 1x2000"}, {FAILOVERS: "1x2000"}),
+    "AddressPool": (16, POOL | {USED: "90x2000"}, POOL | {USED: "89x2000"}),
     "Exhaustion": (
         3,
         {'conntrack_usage_ratio{instance="a",host="g1"}': "0.7x2000"},
@@ -233,10 +238,7 @@ def test_each_alert_fires_for_its_fault_and_not_for_its_near_miss(tmp_path: Path
 
 
 def test_every_health_rule_leads_to_exactly_one_alert(tmp_path: Path) -> None:
-    manual = (DOCS / "reference/health.md").read_text()
-    rules = set(re.findall(r"^\| `([a-z_.]+)` \|", manual, re.M))
-    assert {"chassis.dead", "gateway.bad", "router.no_gateway", "database.no_quorum"} <= rules
-    rules.add("not.yet_written")
+    rules = {*map(str, Rule), "not.yet_written"}
     # One cluster for each rule, distinguished by its job label.
     series = {name.replace("{", f'{{job="{rule}",'): "1x16" for rule in rules for name in reasons(rule)}
     ones = [{"labels": f'{{job="{rule}"}}', "value": 1} for rule in rules]

@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 import pytest
+from bench.sites import SITES
 from tests.interfaces.browser import DRIVER, browser
 from tests.interfaces.central import Central
 from tests.interfaces.command import PROGRAM
@@ -142,8 +143,8 @@ def test_browser_updates_live_and_flags_stale_data(planted: None, address: str, 
         api.delete("/v1/upgrade/hosts/n1")
         eventually_sync(lambda: id_ not in window.text("#verdict"), within_s=10)
 
-        for _ in range(4):
-            window.press(TAB)
+        window.run("document.querySelector('#events > a').focus()")
+        window.press(TAB)
         eventually_sync(lambda: window.run("return document.activeElement.closest('svg.some') !== null"), within_s=5)
 
         tier.stop_api()
@@ -180,3 +181,55 @@ def test_browser_lists_finished_drills_and_opens_their_reports(address: str, tmp
         assert not re.search("null|undefined|NaN", window.text("#drills"))
         window.open(window.run("return document.querySelector('#drills a').href"))
         assert "Reproduce this run" in window.text()
+
+
+LONG_NAME = "w" * 63
+TYPE = "const box = document.getElementById('query'); box.value = arguments[0]; box.dispatchEvent(new Event('input'))"
+OVERFLOW = "return document.documentElement.scrollWidth - document.documentElement.clientWidth"
+
+
+def test_search_finds_any_spelling_of_an_address_and_puts_the_exact_match_first(api: Client) -> None:
+    ports = [{"kind": "Port", "name": f"p{n}", "spec": {"network": "n", "address": f"10.9.0.{n}"}} for n in (2, 20)]
+    ports[0]["name"], ports[0]["spec"]["mac"] = "z", "02:00:00:00:0a:0b"
+    network = {"kind": "Network", "name": "n", "spec": {"cidr": "10.9.0.0/24", "cidr6": "fd00::/64"}}
+    api.post("/v1/apply", {"documents": [{"text": json.dumps([network, *ports])}]})
+
+    def found(**query: str) -> list[str]:
+        return [one["name"] for one in api.get("/v1/page/search", query=query)["shown"]]
+
+    eventually_sync(lambda: found(q="10.9.0.2") == ["z", "p20"], within_s=10)
+    assert found(q="02-00-00-00-0A-0B") == found(q="0200.0000.0a0b") == found(q="FD00:0::ff:fe00:a0b") == ["z"]
+    assert (found(about="Port/z"), found(about="Network/n", q="p2")) == (["n"], ["p20"])
+    assert api.get("/v1/page/thing", query={"about": "Port/z"})["picture"]["around"] == "Network/n"
+    assert "Port/z" in api.get("/v1/page/events", query={"about": "Port/z"})["shown"][0]["text"]
+
+
+@pytest.mark.long
+@pytest.mark.skipif(DRIVER is None, reason="no Chromium here: `scripts/setup chromium chromium-driver`")
+@pytest.mark.parametrize("width", [1280, 390])
+def test_browser_finds_any_workload_of_the_reference_site(address: str, api: Client, tmp_path: Path, width) -> None:
+    long_port = {"kind": "Port", "name": LONG_NAME, "spec": {"network": "r0-n0"}}
+    documents = [*SITES["reference"].documents(), long_port]
+    api.post("/v1/apply", {"documents": [{"text": json.dumps(documents)}], "force": True}, timeout_s=120)
+    port = api.get(f"/v1/objects/Port/{LONG_NAME}")
+    with browser(width) as window:
+
+        def shows(selector: str, text: str, picture: str = "") -> None:
+            eventually_sync(lambda: text in window.text(selector), within_s=15)
+            assert window.run(OVERFLOW) == 0
+            assert not re.search("undefined|NaN|Error", window.text())
+            window.picture(tmp_path / f"{picture or 'last'}.png")
+
+        window.open(address)
+        shows("#picture", "Surroundings of Router/", "overview")
+        window.run(TYPE, port["assigned"]["mac"].upper())
+        shows("#found", "1 to 1 of 1", "search")
+        window.run("document.querySelector('#found tbody a').click()")
+        shows("#thing", port["assigned"]["address"])
+        shows("#found", "r0-n0", "port")
+        window.open(f"{address}#/search?kind=Port")
+        shows("#found", "1 to 50 of")
+        window.run("document.getElementById('offset Next').click()")
+        shows("#found", "51 to 100 of", "list")
+        window.open(f"{address}#/Port/gone")
+        shows("#trouble", "Port/gone does not exist")

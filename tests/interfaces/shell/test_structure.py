@@ -139,7 +139,8 @@ def test_local_commands_refuse_a_context_and_a_bundle(name: str) -> None:
         refused = error(option, "blue", *name.split(), "--help")
         assert isinstance(refused, UserError)
         assert refused.code == code
-        assert f"`ovenbird {name}`" in refused.message
+        is_whole_group = option == "--bundle" and name.startswith("port ")
+        assert f"`ovenbird {'port' if is_whole_group else name}`" in refused.message
 
 
 ON_THIS_MACHINE = (

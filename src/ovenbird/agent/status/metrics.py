@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ovenbird.api.server import listen, remove, serve_tls, server_context
+from ovenbird.host.workloads.inspection.counters import Interfaces, port_counters
 from ovenbird.model.cluster import JOIN_PORT, Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.model.reports.facts import HostFacts
@@ -26,8 +27,15 @@ class MetricsServer:
     """The agent's two metrics tasks: one for the TLS port and one for the local socket."""
 
     def __init__(
-        self, cluster: Cluster, host: Host, layout: Layout, client: Client, facts: Callable[[], HostFacts]
+        self,
+        cluster: Cluster,
+        host: Host,
+        layout: Layout,
+        client: Client,
+        facts: Callable[[], HostFacts],
+        interfaces: Interfaces = dict,
     ) -> None:
+        self._interfaces = interfaces
         self._cluster = cluster
         self._host = host
         self._layout = layout
@@ -86,6 +94,7 @@ class MetricsServer:
             facts=facts,
             reached={Database.OVENBIRD.short: self._client.connected, Database.SB.short: facts.is_connected},
             expiry_s=read_expiry_s(self._cluster),
+            traffic=port_counters(self._interfaces()),
         )
 
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from ovenbird.model.records.marks import (
     ECHOES_MARK,
     ENDPOINTS_MARK,
     FLOW_COUNTS_MARK,
+    INSPECTION_MARK,
     IPSEC_CHECK_MARK,
     LOGS_MARK,
     UUID_MARK,
@@ -37,6 +39,7 @@ from ovenbird.process.system.endpoint import endpoint_problem
 from ovenbird.process.system.keys import local_secrets
 from ovenbird.process.system.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 from ovenbird.process.tasks import in_detached_thread
+lazy from ovenbird.agent.tasks.inspections import Inspector
 lazy from ovenbird.host.chassis.chassis import Chassis
 lazy from ovenbird.host.ipsec import checks
 lazy from ovenbird.host.workloads.connectivity import EchoSender
@@ -155,6 +158,8 @@ class ClusterRequests:
         self._log_sending = LogSender(node, cluster, layout, news)
         self._endpoint = EndpointCheck(node, cluster, news)
         self._ipsec = IpsecCheck(node, news)
+        self._inspector = cache(lambda: Inspector(node, cluster, chassis, layout)) if chassis is not None else None
+        """It is loaded for the first inspection."""
 
     def add_responses(self, facts: HostFacts) -> HostFacts:
         """Return the host report with the responses to the requests added."""
@@ -178,6 +183,8 @@ class ClusterRequests:
             mark: each for mark, each in wanted.items() if each is not None
         }
         async for marks in self._watch.changes():
+            if self._inspector and marks.get(INSPECTION_MARK) not in (None, self._marks.get(INSPECTION_MARK)):
+                self._inspector().start(marks[INSPECTION_MARK])
             self._marks.clear()
             self._marks.update(marks)
             _apply_pause(marks)

@@ -181,3 +181,12 @@ def _check_role(user: AccessRecord, call: Call) -> None:
         raise read_only(user.name)
     if user.sets and call.right is Permission.OPERATE:
         raise outside_sets(user.sets, [Problem(message="only administrators may run this operation")])
+
+
+def access_check(store: Store) -> Callable[[], bool]:
+    """Return a function that tells a stream whether the calling user's access is unchanged and unexpired."""
+    caller = current_requester.get()
+    if caller is None or not caller.address:
+        return lambda: True
+    user = store.state.access.get(caller.name)
+    return lambda: user is not None and store.state.access.get(caller.name) == user and user.expires_s > time.time()

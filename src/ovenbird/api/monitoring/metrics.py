@@ -1,12 +1,14 @@
 """The status as Prometheus metrics: the name, unit and labels of every metric (docs/reference/metrics.md).
 
 Unknown values are omitted: a failed query gives no sample, never 0. Label values are fixed words or the names of hosts,
-routers, load balancers and databases. This module takes 0.2 s to import, so load it in a thread.
+declared objects and databases. This module takes 0.2 s to import, so load it in a thread.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from itertools import product
+from typing import Any
 
 from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -16,8 +18,10 @@ from prometheus_client.registry import Collector
 from ovenbird import __version__
 from ovenbird.api.monitoring.local_stats import LocalStats
 from ovenbird.model.cluster import IpsecStage
+from ovenbird.model.records.inspections import PortCounters
 from ovenbird.model.reports.facts import HostFacts, NorthdState
 from ovenbird.model.reports.heartbeat import is_reporting
+from ovenbird.plan.admission.pool_usage import PoolUsage
 from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.status.assessment import SEVERITY, Health, active_controller
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
@@ -46,6 +50,10 @@ class CentralCollector(Collector):
     """By host and package."""
     paused: bool | None
     """Whether the cluster is paused; None: unknown."""
+    pools: Mapping[str, PoolUsage] = field(default_factory=dict)
+    """By network."""
+    traffic: Mapping[str, PortCounters] = field(default_factory=dict)
+    """Of this host's own workloads."""
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric."""
@@ -64,6 +72,8 @@ class CentralCollector(Collector):
         yield from _usage(self.snapshot)
         yield from _outages_and_versions(self.outage_ms, self.versions)
         yield from _workloads(self.snapshot)
+        yield from _pools(self.pools)
+        yield from _traffic(self.own.name, self.traffic)
         yield from _load_balancers(self.snapshot)
         yield _clients(self.snapshot)
         yield from _local_host(self.snapshot, self.own)
@@ -80,6 +90,7 @@ class ChassisCollector(Collector):
     reached: Mapping[str, bool | None]
     """By database."""
     expiry_s: Mapping[str, int]
+    traffic: Mapping[str, PortCounters] = field(default_factory=dict)
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric."""
@@ -88,6 +99,7 @@ class ChassisCollector(Collector):
         what = "Whether the agent is connected to the Ovenbird database, and ovn-controller to SB or its local replica"
         yield _gauge("host_connected", what, ("host", "database"), self._known(self.reached))
         yield _bfd(self._known(self.facts.bfd_up))
+        yield from _traffic(self.name, self.traffic)
         yield from _agent(self.name, self.expiry_s)
 
     def _known(self, found: Mapping[str, bool | None]) -> Samples:
@@ -312,6 +324,22 @@ def _workloads(snapshot: Snapshot) -> Iterator[Metric]:
     ports = Counter((each.host,) for each in running.gateway_ports if is_known)
     what = "Gateway ports of foreign routers, by the host that has claimed them; the host is empty if unclaimed"
     yield _gauge("foreign_gateway_ports", what, ("host",), ports.items())
+
+
+def _traffic(host: str, traffic: Mapping[str, Mapping[str, Any]]) -> Iterator[Metric]:
+    for unit in ("bytes", "packets", "drops"):
+        what = f"The {unit} on the interface of a workload of the scraped host, in the workload's direction"
+        family = CounterMetricFamily(f"ovenbird_port_{unit}", what, labels=("host", "port", "direction"))
+        for (port, counters), direction in product(traffic.items(), ("sent", "received")):
+            family.add_metric((host, port, direction), counters[f"{direction}_{unit}"])
+        yield family
+
+
+def _pools(pools: Mapping[str, PoolUsage]) -> Iterator[Metric]:
+    sizes = [((name,), pool["total"]) for name, pool in pools.items()]
+    yield _gauge("addresses", "IPv4 addresses in a network's subnet or pool", ("network",), sizes)
+    used = [((name,), pool["used"]) for name, pool in pools.items()]
+    yield _gauge("addresses_used", "Addresses of a network's subnet or pool that objects have", ("network",), used)
 
 
 def _load_balancers(snapshot: Snapshot) -> Iterator[Metric]:

@@ -20,17 +20,21 @@ from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.operations.pause import cluster_pause
 from ovenbird.api.status.status import StatusReporter
 from ovenbird.central.databases.probes import probe_member
+from ovenbird.controller.gateways.history import CAUSE_TEXT
 from ovenbird.controller.service import ControllerService
 from ovenbird.controller.store.records import GatewayChangeRecord
+from ovenbird.host.workloads.inspection.counters import Interfaces, port_counters
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import UserError
 from ovenbird.model.replies import HealthCheck
 from ovenbird.model.reports.facts import NorthdState
+from ovenbird.plan.admission.pool_usage import all_pools
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.plan.status.observation import MemberState
 from ovenbird.plan.status.reason import because
 from ovenbird.plan.status.rules.gateways import FAILURE_CAUSES
 from ovenbird.plan.status.views.conditions import Conditions
+from ovenbird.process.background import READING
 
 HEALTH_READ_S = 5.0
 
@@ -128,8 +132,8 @@ class Failovers:
         self._began_ms = began_ms
         self._known: frozenset[tuple[int, str]] | None = None
         self.counts = Counter[str]()
-        self.outage_ms = Counter[str]()
-        """Estimated outage time by cause."""
+        self.outage_ms = Counter(dict.fromkeys(CAUSE_TEXT, 0))
+        """Estimated outage time by cause. Each starts at 0, or Prometheus would not see its first increase."""
         self._with_outage = frozenset[tuple[int, str]]()
 
     def update(self, changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> None:
@@ -151,7 +155,8 @@ class Failovers:
 class Monitors:
     """Handlers of the monitoring endpoints."""
 
-    def __init__(self, service: ControllerService, reporter: StatusReporter) -> None:
+    def __init__(self, service: ControllerService, reporter: StatusReporter, interfaces: Interfaces = dict) -> None:
+        self._interfaces = interfaces
         self._service = service
         self.reporter = reporter
         self.checks = HealthChecks(service, reporter)
@@ -168,10 +173,14 @@ class Monitors:
         if service.store.synced:
             self._failovers.update(service.store.state.gateway_changes)
         own = await asyncio.to_thread(local_stats.read_local_stats, service.cluster, service.node, self.reporter.layout)
+        with service.store.state.snapshot() as frozen:
+            pools = await READING.run(all_pools, frozen.inventory) if service.store.synced else {}
         collector = metrics.CentralCollector(
             snapshot=snapshot,
             health=health,
             own=own,
+            pools=pools,
+            traffic=port_counters(self._interfaces()),
             failovers=dict(self._failovers.counts),
             outage_ms=dict(self._failovers.outage_ms),
             versions={node.name: node.facts.versions for node in service.store.nodes()},

@@ -19,6 +19,7 @@ from ovenbird.api.monitoring.monitors import Monitors
 from ovenbird.api.status.events import Event, EventCalls, event_json
 from ovenbird.api.status.schemas import StatusSummary
 from ovenbird.client.remote import CUT_OFF_HEADER
+from ovenbird.controller.gateways.history import CAUSE_TEXT
 from ovenbird.controller.gateways.view import active_since, latest_changes
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
@@ -31,7 +32,7 @@ from ovenbird.plan.gateways.health.loss import loss_rates
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.reachability import router_between
 from ovenbird.plan.status.assessment import Health, active_controller, gateway_liveness, why_unhealthy
-from ovenbird.plan.status.observation import RouterView, Snapshot
+from ovenbird.plan.status.observation import RouterView
 from ovenbird.plan.status.rules.gateways import gateway_reports
 from ovenbird.plan.status.rules.load_balancers import load_balancer_health
 from ovenbird.plan.status.views.conditions import WORST_FIRST, Condition, Conditions
@@ -79,6 +80,8 @@ class PageTable(Reply):
     """A table, worst rows first."""
 
     title: str
+    kind: str
+    """That of its rows, or "" if they have no pages."""
     command: str
     count: int
     shown: list[PageRow]
@@ -113,12 +116,13 @@ class PageRouters(Reply):
 class Page(StatusSummary):
     """The data of the web UI. Its format may change in any version."""
 
-    traffic: str
     hosts: PageHosts
     picture: Diagram
     tables: list[PageTable]
     routers: PageRouters
     events: list[Event]
+    causes: dict[str, str]
+    """The description of each cause of a gateway change."""
 
 
 MAX_ROWS = 50
@@ -145,10 +149,10 @@ def tables(conditions: Conditions, view: InventoryView, types: Mapping[str, str]
         for one in running.gateway_ports
     )
     found = (
-        _table("Workloads", "ovenbird port list", workloads),
-        _table("Floating IPs", "ovenbird get floatingip", _floating_ips(conditions, view)),
-        _table("Load balancers", "ovenbird get loadbalancer", balancers),
-        _table("Routers of other systems", "ovenbird gateway list", ports),
+        _table("Workloads", "Port", "ovenbird port list", workloads),
+        _table("Floating IPs", "FloatingIP", "ovenbird get floatingip", _floating_ips(conditions, view)),
+        _table("Load balancers", "LoadBalancer", "ovenbird get loadbalancer", balancers),
+        _table("Routers of other systems", "", "ovenbird gateway list", ports),
     )
     return [table for table in found if table["count"]]
 
@@ -166,11 +170,12 @@ def _floating_ips(conditions: Conditions, view: InventoryView) -> Iterator[_Row]
             yield _Row(name, f"{declared.assigned.address} → {spec.port}", conditions.floating_ip(name, spec, router))
 
 
-def _table(title: str, command: str, rows: Iterable[_Row]) -> PageTable:
+def _table(title: str, kind: str, command: str, rows: Iterable[_Row]) -> PageTable:
     found = list(rows)
     shown = heapq.nsmallest(MAX_ROWS, found, key=lambda row: (WORST_FIRST.index(row.condition.state), row.name))
     return {
         "title": title,
+        "kind": kind,
         "command": command,
         "count": len(found),
         "shown": [
@@ -189,6 +194,8 @@ MAX_ROUTERS = 60
 MAX_CHANGES = 8
 """Maximum number of gateway changes shown for each router."""
 _FILES = files("ovenbird.api") / "web"
+_SCRIPTS = "page.js", "directory.js", "refresh.js"
+"""They form one module."""
 _SCRIPT_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 """Characters that could end a script element or a line in it."""
 
@@ -223,12 +230,12 @@ class WebUi:
             listed = await READING.run(lambda: tables(conditions, frozen.inventory, types))
         return {
             **self._reporter.summary(snapshot, health),
-            "traffic": traffic(snapshot, health),
             "hosts": hosts(conditions, service.cluster.hosts),
             "picture": picture,
             "tables": listed,
             "routers": self._routers(conditions, health),
             "events": [event_json(each) for each in reversed(newest)],
+            "causes": CAUSE_TEXT,
         }
 
     def _routers(self, conditions: Conditions, health: Health) -> PageRouters:
@@ -281,7 +288,7 @@ def html(data: Page) -> Response:
     parts = {
         "{{nonce}}": nonce,
         "{{style}}": (_FILES / "page.css").read_text(),
-        "{{script}}": (_FILES / "page.js").read_text(),
+        "{{script}}": "\n".join((_FILES / name).read_text() for name in _SCRIPTS),
         "{{data}}": json_text(data, ensure_ascii=True).translate(_SCRIPT_ESCAPES),
     }
     text = (_FILES / "page.html").read_text()
@@ -298,16 +305,6 @@ def html(data: Page) -> Response:
         "X-Content-Type-Options": "nosniff",
     }
     return Response(text.encode("utf-8", "replace"), media_type="text/html; charset=utf-8", headers=headers)
-
-
-def traffic(snapshot: Snapshot, health: Health) -> str:
-    """Return a summary of whether all routers have an active gateway."""
-    if snapshot.routers is None or any(reason.rule == "router.unknown" for reason in health.reasons):
-        return "the routers' active gateways are unknown"
-    stranded = [reason.subject for reason in health.reasons if reason.rule == "router.no_gateway"]
-    if not stranded:
-        return "every router has an active gateway" if snapshot.routers else ""
-    return f"{len(stranded)} of {len(snapshot.routers)} routers have no active gateway: {first_few(stranded)}"
 
 
 def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> PageHosts:

@@ -19,6 +19,7 @@ from ovenbird.model.limits import MAX_OBJECTS, MAX_REQUEST_BYTES, MAX_RESTORE_BY
 from ovenbird.model.names import Name
 from ovenbird.model.objects.kinds import KINDS
 from ovenbird.model.replies import Reply, one_of
+from ovenbird.plan.admission.pool_usage import PoolUsage
 from ovenbird.plan.objects.change import Action
 from ovenbird.plan.status.realised import Realised
 from ovenbird.plan.workloads.inventory import Fault, State
@@ -353,6 +354,8 @@ class KindDetails(Reply, total=False):
     """Of a Port."""
     security_groups: list[str]
     """Of a Port, including its network's. Of a virtual IP: the groups that it is a member of as a peer."""
+    pool_usage: PoolUsage
+    """Of a Network or an ExternalNetwork."""
     targets: list[TargetHealth]
     """Of a LoadBalancer: the results of its health check, if it has one."""
 

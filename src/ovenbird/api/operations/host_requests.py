@@ -6,7 +6,8 @@ Each agent responds in its host report.
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Protocol
 from uuid import uuid4
@@ -67,17 +68,22 @@ async def request_from_hosts[R: Report](
         mine = {host: each for host, each in found.items() if each is not None and each.id == order.id}
         return {host: mine.get(host) for host in hosts}
 
+    async with requested(store, kind, order, hosts):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await store.wait_for(lambda: None not in reports().values(), timeout_s=timeout_s)
+        return reports()
+
+
+@asynccontextmanager
+async def requested(store: Store, kind: RequestKind, order: HostRequest, hosts: Collection[str]) -> AsyncIterator[None]:
+    """Keep a request in the database meanwhile. Raises Refused while another request of this kind is running."""
     await store.write(lambda: _propose_request(store, kind, order, hosts))
     current_requester.set(None)  # the cleanup below is not the user's change
     try:
-        async with asyncio.timeout(timeout_s):
-            await store.wait_for(lambda: None not in reports().values(), timeout_s=timeout_s)
-    except TimeoutError:
-        pass
+        yield
     finally:
-        found = reports()
         await asyncio.shield(store.write(lambda: _propose_withdrawal(store, kind, order)))
-    return found
 
 
 def running_request(store: Store, kind: RequestKind) -> HostRequest | None:

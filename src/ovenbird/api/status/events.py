@@ -17,6 +17,7 @@ from pydantic import Field
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
+from ovenbird.api.http.auth import access_check
 from ovenbird.api.http.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.http.calls import Call, Permission
 from ovenbird.api.http.replies import Query
@@ -138,7 +139,7 @@ class EventCalls:
             missed = self.since(query.since_ms)
         missed = [each for each in missed if event_id(each) != last]
         return StreamingResponse(
-            self._stream_chunks(reader, missed, self._access_check()),
+            self._stream_chunks(reader, missed, access_check(self._store)),
             media_type=STREAM_TYPE,
             headers={"Cache-Control": "no-store"},
         )
@@ -162,16 +163,6 @@ class EventCalls:
                     yield _sse_message(event) if is_authorized() else ""
         finally:
             self._readers.discard(reader)
-
-    def _access_check(self) -> Callable[[], bool]:
-        """Return a function that checks whether the calling user's access is unchanged and unexpired."""
-        caller, access = event_log.current_requester.get(), self._store.state.access
-        if caller is None or not caller.address:
-            return lambda: True
-        user = access.get(caller.name)
-        return lambda: (
-            user is not None and self._store.state.access.get(caller.name) == user and user.expires_s > time.time()
-        )
 
     async def _await_state(self) -> None:
         if self._store.state.cluster is None:

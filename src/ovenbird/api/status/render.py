@@ -28,6 +28,7 @@ from ovenbird.plan.status.observation import Bfd, Chassis, DatabaseView, Member,
 from ovenbird.plan.status.reason import StatusFinding
 from ovenbird.plan.status.rules.gateways import is_gateway_healthy
 from ovenbird.plan.status.views.advice import advise
+from ovenbird.plan.status.views.headline import impact
 
 Latest = Mapping[str, GatewayChangeRecord]
 """The latest change of each gateway port."""
@@ -39,6 +40,7 @@ def render_summary(
     """Return the part of the status that the web UI shows too. `addresses` maps host names to addresses."""
     return {
         "verdict": health.verdict,
+        "impact": impact(snapshot, health),
         "cluster": snapshot.cluster,
         "observer": snapshot.observer,
         "at_s": round(snapshot.at_s, 3),

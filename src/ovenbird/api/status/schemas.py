@@ -183,6 +183,8 @@ class StatusSummary(Activity):
     """The cluster's health as `observer` sees it."""
 
     verdict: HealthStatus
+    impact: str
+    """What users have lost; empty if no loss of external traffic or of changes is known."""
     cluster: str
     observer: str
     at_s: float

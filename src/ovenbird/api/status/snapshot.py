@@ -460,6 +460,7 @@ class Observer:
             physnet=external.physnet if external is not None else "",
             peers=group.peers,
             measured=need.next_hops | need.routes if need is not None else frozenset(),
+            next_hops=need.next_hops if need is not None else frozenset(),
             lacking=lacking,
             why=why if seen is None else "",
         )

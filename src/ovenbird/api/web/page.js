@@ -1,4 +1,4 @@
-// Renders the API's data, and refreshes it every few seconds and immediately after each event.
+// Renders the overview. directory.js has the other pages, and refresh.js keeps all of them current.
 // Every state comes from the API; none is derived here.
 // Text from users and hosts is inserted only as text nodes; this module never writes markup.
 
@@ -6,6 +6,7 @@ const REFRESH_MS = 5000, HIDDEN_MS = 60000, STALE_S = 12, MAX_EVENTS = 40;
 const SIGNS = {well: "✔", care: "▲", bad: "✖", drained: "‖", unknown: "?"};
 const WORDS = {well: "ok", care: "warning", bad: "down", drained: "drained", unknown: "unknown"};
 const VERDICTS = {healthy: "✔ HEALTHY", degraded: "▲ DEGRADED", down: "✖ DOWN"};
+const KINDS = {outside: "ExternalNetwork", gateway: "Host", router: "Router", network: "Network", workloads: "Network"};
 const SVG = "http://www.w3.org/2000/svg";
 
 let data = JSON.parse(document.getElementById("data").textContent);
@@ -28,7 +29,15 @@ const state = (name, word = WORDS[name]) => el("span", {class: `state ${name}`},
 /** Render text in which commands are enclosed in backticks. */
 const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
 /** Summarize the rows that a table omits. Tables list the worst rows first. */
-const rest = ({count, shown}) => (count > shown.length ? el("p", {class: "quiet"}, `and ${count - shown.length} more, none in a worse state`) : "");
+const rest = ({count, shown}, kind) => (count > shown.length
+  ? el("p", {class: "quiet"}, `and ${count - shown.length} more, none in a worse state. `, kind && el("a", {href: `#/search?kind=${kind}`}, "List all")) : "");
+const linkTo = (kind, name) => (kind ? el("a", {id: `link ${kind} ${name}`, href: `#/${kind}/${encodeURIComponent(name)}`}, name) : name);
+const causeOf = ({cause, from, to}) => (data.causes[cause] ?? cause).replace("{before}", () => from || "its gateway").replace("{after}", () => to || "its gateway");
+const change = (each) => el("li", {}, el("time", {}, clock(each.at_ms)), el("span", {},
+  `${each.from || "none"} → ${each.to || "none"}: ${causeOf(each)}`, each.outage_ms === null ? "" : `, outage about ${each.outage_ms} ms`));
+const eventItem = (each) => el("li", {class: fresh.has(each.id) && "new"},
+  el("time", {datetime: new Date(each.at_ms).toISOString()}, clock(each.at_ms)),
+  el("span", {}, each.by && `${each.by}@${each.address || each.host}: `, each.text));
 
 function clock(ms) {
   const at = new Date(ms), day = at.toDateString() === new Date().toDateString() ? "" : `${at.getDate()}.${at.getMonth() + 1}. `;
@@ -43,22 +52,23 @@ function show(id, part, build) {
   const place = document.getElementById(id), focused = place.contains(document.activeElement) && document.activeElement.id;
   const tops = [...place.querySelectorAll(".events, .many")].map((each) => [each.id, each.scrollTop]);
   place.replaceChildren(...build(part).flat());
-  if (focused) document.getElementById(focused)?.focus();
+  if (focused) place.querySelector(`#${CSS.escape(focused)}`)?.focus();
   for (const [list, top] of tops) document.getElementById(list)?.scrollTo(0, top);
 }
 
 function verdict() {
-  const age = Math.round((performance.now() - seenMs) / 1000), old = age > STALE_S;
+  const age = Math.round((performance.now() - seenMs) / 1000), old = age > STALE_S + (document.hidden ? 2 * HIDDEN_MS / 1000 : 0);
   const [first, ...others] = data.matters;
   const more = others.length ? `, and ${others.length} more` : "";
   const warnings = data.warnings.length, calm = warnings ? `${warnings} warning${warnings > 1 ? "s" : ""}` : "no problems";
   const what = old
     ? `No recent data${lastError && `: ${lastError}`}. The last known status was ${data.verdict}. Run ovenbird status`
-    : [first ? first.title + more : calm, data.traffic].filter(Boolean).join("; ");
+    : [data.impact, first ? first.title + more : calm].filter(Boolean).join(": ");
   const place = document.getElementById("verdict");
   const seen = `cluster ${data.cluster}, as seen from ${data.observer}; updated ${age} s ago`;
   place.className = old ? "old" : data.verdict;
   document.querySelector("main").className = `${old ? "old" : ""} ${first || data.warnings.length ? "" : "fine"}`;
+  document.getElementById("view").className = old ? "old" : "";
   document.title = `${old ? "?" : VERDICTS[data.verdict]} ${data.cluster}`;
   show("verdict", [old, data.verdict, what, data.pause, data.operations], () => [
     el("strong", {}, old ? "? UNKNOWN" : VERDICTS[data.verdict]), el("span", {class: "what"}, what),
@@ -80,16 +90,14 @@ function matters([found, warnings]) {
 }
 
 function eventList(list) {
-  return [title("Events", "ovenbird events --follow"), el("ol", {class: "events", tabindex: 0, id: "events-list"}, list.map((each) => el("li", {class: fresh.has(each.id) && "new"},
-    el("time", {datetime: new Date(each.at_ms).toISOString()}, clock(each.at_ms)),
-    el("span", {}, each.by && `${each.by}@${each.address || each.host}: `, each.text),
-  )))];
+  return [title("Latest events", "ovenbird events --follow"), el("ol", {class: "events", tabindex: 0, id: "events-list"}, list.map(eventItem)),
+    el("a", {id: "all-events", href: "#/events"}, "List all events")];
 }
 
 function hosts([found, backups]) {
   const names = Object.keys(found.shown.find((each) => Object.keys(each.databases).length)?.databases ?? {});
   const row = (each) => el("tr", {},
-    el("th", {scope: "row"}, each.name),
+    el("th", {scope: "row"}, linkTo("Host", each.name)),
     el("td", {class: "quiet"}, each.roles.join(", "), el("div", {}, [each.zone && `zone ${each.zone}`, each.address,
       each.tunnel_address !== each.address && `tunnels ${each.tunnel_address}`].filter(Boolean).join(", "))),
     el("td", {title: each.note}, state(each.state, each.is_cut_off ? "cut off" : undefined), each.silent_s ? el("div", {class: "quiet"}, "no heartbeat") : ""),
@@ -100,7 +108,7 @@ function hosts([found, backups]) {
   const saved = `Latest backup: ${made(backups.latest)}. Copied off site: ${made(backups.off_site)}. `;
   return [title("Hosts", "ovenbird status"), el("div", {class: "many", id: "all-hosts"}, el("table", {class: "cards"},
     el("thead", {}, el("tr", {}, ["host", "roles", "state", ...names, "activity"].map((text) => el("th", {scope: "col"}, text)))),
-    el("tbody", {}, found.shown.map(row))), rest(found)),
+    el("tbody", {}, found.shown.map(row))), rest(found, "Host")),
     el("p", {class: "quiet"}, saved, code("ovenbird backup list")),
     el("p", {class: "quiet"}, "To see the impact of a host failure: ", code(`ovenbird check --without ${found.shown[0]?.name ?? "HOST"}`))];
 }
@@ -115,23 +123,22 @@ function routers([found, chosen]) {
   const row = (each) => el("tr", {class: each === one && "chosen"},
     el("th", {scope: "row"}, el("button", {id: `choose ${each.name}`, "aria-pressed": each === one, click: () => { router = each.name; render(); }}, each.name)),
     el("td", {}, each.active ? each.gateways.filter((other) => other.name === each.active).map((other) => gatewayState(each, other)) : state(each.state, each.note)),
-    el("td", {}, each.since_ms ? `since ${clock(each.since_ms)}: ${each.cause}` : ""),
+    el("td", {}, each.since_ms ? `since ${clock(each.since_ms)}: ${causeOf(each.changes[0] ?? each)}` : ""),
     el("td", {}, each.gateways.filter((other) => other.name !== each.active).slice(0, 3).map((other) => gatewayState(each, other))));
-  const change = (each) => el("li", {}, el("time", {}, clock(each.at_ms)), el("span", {},
-    `${each.from || "none"} → ${each.to}: ${each.cause}`, each.outage_ms === null ? "" : `, outage ~${each.outage_ms} ms`));
   return [title("Routers", "ovenbird gateway list"), el("div", {class: "halves"},
     el("div", {class: "many", tabindex: 0, id: "all-routers"}, el("table", {class: "cards"},
       el("thead", {}, el("tr", {}, ["router", "active gateway", "last change", "standbys"].map((text) => el("th", {scope: "col"}, text)))),
-      el("tbody", {}, found.shown.map(row))), rest(found)),
+      el("tbody", {}, found.shown.map(row))), rest(found, "Router")),
     el("div", {}, title(`Gateway history of ${one.name}`, `ovenbird gateway history --router ${one.name.split("_")[0]}`),
-      el("ol", {class: "events", tabindex: 0, id: "changes"}, one.changes.map(change))))];
+      el("ol", {class: "events", tabindex: 0, id: "changes"}, one.changes.map(change)),
+      el("a", {href: `#/Router/${one.name.split("_")[0]}`}, "Open the router, with its whole history")))];
 }
 
 function tables(found) {
-  const row = (each) => el("tr", {}, el("th", {scope: "row"}, each.name),
+  const row = (kind, each) => el("tr", {}, el("th", {scope: "row"}, linkTo(kind, each.name)),
     el("td", {}, each.where, each.note && el("div", {class: "quiet"}, each.note)), el("td", {}, state(each.state)));
   return found.map((table) => el("section", {"aria-label": table.title}, title(`${table.title} (${table.count})`, table.command),
-    el("div", {class: "many", id: `all ${table.title}`}, el("table", {class: "cards"}, el("tbody", {}, table.shown.map(row))), rest(table))));
+    el("div", {class: "many", id: `all ${table.title}`}, el("table", {class: "cards"}, el("tbody", {}, table.shown.map((each) => row(table.kind, each)))), rest(table, table.kind))));
 }
 
 function drills(runs) {
@@ -157,7 +164,7 @@ async function refreshDrills() {
 const BOX_WIDTH = 196, BOX_HEIGHT = 42, STEP = 54, TOP = 44, TOTAL_WIDTH = 1220;
 const short = (text, most) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);
 
-function picture({layers, links}) {
+function picture({layers, links, around}) {
   const gap = (TOTAL_WIDTH - 16 - layers.length * BOX_WIDTH) / (layers.length - 1), at = new Map();
   layers.forEach((layer, column) => layer.nodes.forEach((node, row) => at.set(node.id, {column, x: 8 + column * (BOX_WIDTH + gap), y: TOP + row * STEP})));
   const rows = Math.max(1, ...layers.map((layer) => layer.nodes.length + (layer.more ? 1 : 0)));
@@ -171,8 +178,8 @@ function picture({layers, links}) {
   });
   drawn.addEventListener("mouseleave", () => drawn.classList.remove("some"));
   drawn.addEventListener("focusout", () => drawn.classList.remove("some"));
-  const legend = el("p", {class: "quiet"}, "Thick line: active gateway. Dashed line: standby. ✕ broken. ‖ drained. Hover over a box, or select it with Tab, to highlight its paths.");
-  return [title("Network", "ovenbird get"), drawn, legend];
+  const legend = el("p", {class: "quiet"}, "Thick line: active gateway. Dashed line: standby. ✕ broken. ‖ drained. Select a box to open its page.");
+  return [title(around ? `Surroundings of ${around}` : "Network", "ovenbird get"), el("div", {class: "wide"}, drawn), legend];
 }
 
 function line({one, other, kind}, at) {
@@ -185,14 +192,15 @@ function line({one, other, kind}, at) {
 }
 
 function box(node, {x, y}, lit) {
-  const choose = () => { if (node.id.startsWith("router ")) { router = data.routers.shown.find((each) => each.name.split("_")[0] === node.name)?.name ?? router; render(); } };
+  const [kind, name] = node.id.split(" ");
+  const choose = () => { location.hash = name === "~" ? "/search?kind=Port" : `/${KINDS[kind]}/${name}`; };
   const onKey = (event) => { if (event.key === "Enter" || event.key === " ") { event.preventDefault(); choose(); } };
   const about = `${node.id.split(" ")[0]} ${node.name}: ${WORDS[node.state]}, ${node.note}`;
-  return svg("g", {class: `node ${node.state}`, id: `node ${node.id}`, tabindex: 0, role: "button", "aria-label": about, "data-id": node.id,
+  return svg("g", {class: `node ${node.state}`, id: `node ${node.id}`, tabindex: 0, role: "link", "aria-label": about, "data-id": node.id,
     mouseenter: lit, focus: lit, click: choose, keydown: onKey},
   svg("title", {}, `${node.name}: ${node.note}`), svg("rect", {x, y, width: BOX_WIDTH, height: BOX_HEIGHT, rx: 6}),
   svg("text", {class: "sign", x: x + 9, y: y + 26}, SIGNS[node.state]),
-  svg("text", {class: "name", x: x + 28, y: y + 18}, short(node.name, 22)), svg("text", {class: "note", x: x + 28, y: y + 33}, short(node.note, 27)));
+  svg("text", {class: "name", x: x + 28, y: y + 18}, short(node.name, 17)), svg("text", {class: "note", x: x + 28, y: y + 33}, short(node.note, 25)));
 }
 
 /** Highlight everything on a node's paths to the external networks and to the workloads. */
@@ -228,45 +236,3 @@ function render() {
   show("tables", data.tables, tables);
   show("routers", [data.routers, router], routers);
 }
-
-async function refresh() {
-  clearTimeout(timer);
-  const request = ++requestCount;
-  refreshDrills();
-  try {
-    const answer = await fetch("v1/page", {signal: AbortSignal.timeout(10000), cache: "no-store"}), text = await answer.text();
-    if (!answer.ok) throw new Error(text.startsWith("{") ? JSON.parse(text).error.message : text.trim());
-    const received = JSON.parse(text);
-    if (request !== requestCount) return;
-    [data, seenMs, lastError] = [received, performance.now(), ""];
-    render();
-  } catch (error) {
-    lastError = error.message;
-  }
-  if (request === requestCount) scheduleRefresh(document.hidden ? HIDDEN_MS : REFRESH_MS);
-}
-function scheduleRefresh(ms) {
-  clearTimeout(timer);
-  timer = setTimeout(refresh, ms);
-}
-
-function listen() {
-  const last = [...events.keys()][0] ?? "";
-  const stream = new EventSource(`v1/events/stream?after=${encodeURIComponent(last)}`);
-  stream.onmessage = (message) => {
-    const event = JSON.parse(message.data);
-    if (events.has(event.id)) return;
-    events.set(event.id, event);
-    fresh.add(event.id);
-    render();
-    scheduleRefresh(300);
-  };
-  stream.onerror = () => { if (stream.readyState === EventSource.CLOSED) setTimeout(listen, REFRESH_MS); };
-}
-
-render();
-listen();
-refreshDrills();
-scheduleRefresh(REFRESH_MS);
-setInterval(verdict, 1000);
-document.addEventListener("visibilitychange", () => { if (!document.hidden) refresh(); });

@@ -149,7 +149,7 @@ def host_options(function: Any) -> Any:
     type=WORD,
     default="",
     metavar="ADDRESS,...",
-    help="The other hosts. No cluster is created if one of them is in one, or does not answer.",
+    help="The other central hosts. No cluster is created if one of them is in one, or does not answer.",
 )
 @ca_options
 @host_options

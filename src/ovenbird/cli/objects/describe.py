@@ -1,6 +1,7 @@
 """`ovenbird describe`."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -11,6 +12,7 @@ from ovenbird.cli.shell.output import emit, outline, output_option, scalar, with
 from ovenbird.cli.shell.servers import Servers
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import OvenbirdError
+lazy from ovenbird.model.records.inspections import PortCounters
 
 COUNTERS_S = 40.0
 _FIRST = (
@@ -36,8 +38,9 @@ def describe(servers: Servers, words: tuple[str, ...], output: str, *, has_rows:
     """Show the details and status of objects.
 
     Shows the spec, the assigned addresses, whether the object is realised, and the objects that refer to it. For a
-    port, also shows its host, floating IP and security groups. For a security group, also shows how many packets each
-    rule has allowed and how many were dropped. JSON and YAML output always has the northbound rows.
+    port, also shows its host, floating IP, security groups and traffic. For a security group, also shows how many
+    packets each rule has allowed and how many were dropped. JSON and YAML output always has the northbound
+    rows.
 
     NAME may also be the name or ID of a port, router or network that another system, such as Neutron, created.
     """
@@ -45,7 +48,7 @@ def describe(servers: Servers, words: tuple[str, ...], output: str, *, has_rows:
     if not wanted:
         raise click.UsageError("Missing argument 'NAME'.")
     client = servers.client()
-    answers = [_declared_or_foreign(client, kind, name) for kind, name in wanted]
+    answers = [_with_traffic(client, _declared_or_foreign(client, kind, name)) for kind, name in wanted]
     data = answers[0] if len(answers) == 1 else {"objects": answers}
     emit(data, output, lambda: "\n\n".join(as_text(answer, has_rows=has_rows) for answer in answers))
 
@@ -67,6 +70,15 @@ def fetch_object(client: Client, kind: str, name: str) -> dict[str, Any]:
     answer = client.get(path_to("objects", kind, name))
     if kind == "SecurityGroup":
         return {**answer, "counters": _counters(client, name)}
+    return answer
+
+
+def _with_traffic(client: Client, answer: dict[str, Any]) -> dict[str, Any]:
+    """Add the counters of a running workload's interface, if its host provides them."""
+    if answer["kind"] == "Port" and answer.get("host"):
+        with suppress(OvenbirdError, IndexError):
+            found = client.get("/v1/traffic", query={"port": answer["name"]}, timeout_s=COUNTERS_S)["ports"][0]
+            return {**answer, "traffic": {key: found[key] for key in PortCounters.__annotations__}}
     return answer
 
 

@@ -60,9 +60,9 @@ def files_option[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
 def documents(files: Sequence[str], *, recursive: bool = False, needs_all: bool = False) -> list[dict[str, str]]:
     """Return `[{"file": name, "text": text}]`. Raises a UserError that lists every unreadable file.
 
-    With `needs_all`, a subdirectory that would be skipped is an error.
+    With `needs_all`, anything that suggests missing manifests is an error.
     """
-    listed = _all_manifests_in if recursive else partial(_manifests_in, needs_all=needs_all)
+    listed = partial(_all_manifests_in if recursive else _manifests_in, needs_all=needs_all)
     found: list[dict[str, str]] = []
     problems: list[Problem] = []
     remaining = MAX_MANIFEST_BYTES
@@ -119,14 +119,16 @@ def _manifests_in(directory: Path, *, needs_all: bool) -> list[Path]:
     return inside
 
 
-def _all_manifests_in(directory: Path) -> list[Path]:
+def _all_manifests_in(directory: Path, *, needs_all: bool = False) -> list[Path]:
     """Return the manifests below a directory. Unlike `Path.rglob`, it fails if a subdirectory is unreadable."""
     found: list[Path] = []
     for each in sorted(directory.iterdir()):
         if _is_visible_directory(each):
-            found += _all_manifests_in(each)
-        elif _is_manifest(each):
-            found.append(each)
+            if needs_all and not any(each.iterdir()):  # such as a git submodule that was not fetched
+                raise UserError(f"{each} is empty, so objects may be missing", hint="fill it or remove it")
+            found += _all_manifests_in(each, needs_all=needs_all)
+        elif _is_manifest(each) or (needs_all and not (each.name.startswith(".") or each.exists())):
+            found.append(each)  # a broken link, which may have led to a directory, fails when it is read
     return found
 
 

@@ -121,6 +121,8 @@ def _head(seen: Status, *, is_wide: bool) -> Iterator[str]:
     name = click.style(verdict.upper(), fg=COLOURS[verdict], bold=True)
     at = time.strftime("%H:%M:%S", time.localtime(seen["at_s"]))
     yield f"{name}  cluster {seen['cluster']}, as seen from {seen['observer']} at {at}"
+    if impact := seen.get("impact"):
+        yield f"  {click.style(impact, fg='red', bold=True)}"
     if pause := seen.get("pause"):
         yield f"  {click.style(paused(pause), fg='yellow')}; `ovenbird resume` ends it"
     for one in seen.get("operations", ()):

@@ -35,16 +35,15 @@ def ui(servers: Servers, port: int | None, reports: Path | None) -> None:
     8660:127.0.0.1:8660 HOST sudo ovenbird ui`
     """
     runs = labs.latest_runs(reports or Path("reports"))
-    client = servers.client()
-    client.get("/v1/page")  # report errors in the terminal, and find a server that responds
+    servers.client().get("/v1/page")  # report errors in the terminal
     try:
-        proxy = UiProxy(client.servers, port or PORT, runs)
+        proxy = UiProxy(servers.targets, port or PORT, runs)
     except OSError as error:
         if port is not None or error.errno != errno.EADDRINUSE:
             raise UserError(
                 f"cannot listen on port {port or PORT}: {error.strerror}", hint="choose another port with --port"
             ) from None
-        proxy = UiProxy(client.servers, 0, runs)
+        proxy = UiProxy(servers.targets, 0, runs)
     click.echo(proxy.url)
     say("open this URL in a browser on this machine; press Ctrl-C to stop")
     with proxy, suppress(KeyboardInterrupt):

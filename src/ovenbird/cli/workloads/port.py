@@ -19,6 +19,7 @@ from ovenbird.cli.shell.servers import Servers
 from ovenbird.cli.status.wait import wait_for
 from ovenbird.cli.status.workloads import guests, rows_of, workload_of, workloads
 from ovenbird.cli.workloads.connect import connect, disconnect
+from ovenbird.cli.workloads.inspect import capture, drops, top
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird.process.waiting import attempts
@@ -92,7 +93,7 @@ def _is_here(node: str, port: str) -> bool:
 POLL_S = 0.2
 
 
-@click.group(cls=SuggestingGroup, commands=[connect, disconnect])
+@click.group(cls=SuggestingGroup, commands=[connect, disconnect, top, drops, capture])
 @click.pass_context
 def port(ctx: click.Context) -> None:
     """Attach, detach and list workloads, and run commands in them."""

@@ -43,7 +43,7 @@ FIRST = "placed"
 PREEMPTED = "preempted"
 """Cause of an unplanned change in which OVN returned the router to its highest-priority gateway after that recovered.
 """
-_CAUSE_TEXT = {
+CAUSE_TEXT = {
     FIRST: "initial placement",
     PREEMPTED: "{after} recovered and has the highest priority",
     Cause.FAILOVER.value: "{before} became unreachable",
@@ -271,7 +271,7 @@ def change_events(changes: Sequence[GatewayChangeRecord], host: str) -> list[Eve
     for (before, after, cause), same in alike.items():
         routers = [change.router for change in same]
         direction = f"from {before} to {after}" if before else f"to {after}"
-        why = _CAUSE_TEXT.get(cause, cause).format(before=before, after=after)
+        why = CAUSE_TEXT.get(cause, cause).format(before=before, after=after)
         what = f"resumed on {after} after an outage" if cause == RESUMED else f"moved {direction}"
         text = f"{first_few(routers)} {what}: {why} ({cause})"
         subject = f"Router/{router_of(routers[0])}" if len(routers) == 1 else ""

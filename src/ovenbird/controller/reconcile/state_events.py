@@ -140,8 +140,8 @@ class StateEvents:
         now = ReportedState(
             holders=self._holders(hosts), troubles=limit_per_kind(self._problems(known)), members=self._members()
         )
-        found, logged, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
+        found, logged, self._since_s = changes(known, now, hosts, self._since_s, now_s, now_ms=at_ms)
         news, repairs = tuple(self._pending), len(self._repairs)
         events = [event_log.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
         events += news

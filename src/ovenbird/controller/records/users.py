@@ -4,7 +4,7 @@ from ovenbird.controller.store.event_log import ChangeSummary
 from ovenbird.controller.store.records import AccessRecord, access_row
 from ovenbird.controller.store.state import DeclaredState
 from ovenbird.controller.store.writer import Proposal
-from ovenbird.model.errors import UserError
+from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.input.explain import did_you_mean
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.objects.rows import row_uuid
@@ -15,6 +15,13 @@ TABLE = "Access"
 def grant(state: DeclaredState, access: AccessRecord) -> Proposal[None]:
     """Propose to grant a user access. This invalidates the user's previous login token."""
     uuid, before = row_uuid(TABLE, access.name), state.access.get(access.name)
+    if before is not None and before.sets and not access.sets:  # a renewal must not make an administrator by mistake
+        raise Refused(
+            f"{access.name} is limited to sets, and the new token would not be; nothing was changed",
+            code="was_limited",
+            subject=access.name,
+            hint=f"add --sets {','.join(sorted(before.sets))}, or run `ovenbird access remove {access.name}` first",
+        )
     txn = Transaction(f"grant access to {access.name}")
     if before is None:
         txn.wait(TABLE, where=[("_uuid", "==", uuid)])

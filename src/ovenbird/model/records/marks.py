@@ -46,6 +46,7 @@ ENDPOINTS_MARK = ":endpoints"
 FLOW_COUNTS_MARK = ":flow-counts"
 IPSEC_CHECK_MARK = ":ipsec-check"
 LOGS_MARK = ":logs"
+INSPECTION_MARK = ":inspection"
 
 
 class Readers(Enum):
@@ -108,6 +109,7 @@ KINDS = (
     MarkKind(FLOW_COUNTS_MARK, Readers.ADDRESSED, "Flows whose counters hosts should report"),
     MarkKind(IPSEC_CHECK_MARK, Readers.ADDRESSED, "Hosts that should check whether they can use IPsec"),
     MarkKind(LOGS_MARK, Readers.ADDRESSED, "Hosts that should send their logs"),
+    MarkKind(INSPECTION_MARK, Readers.ADDRESSED, "Hosts that should send the counters, drops or packets of workloads"),
 )
 WRITE_ID = MarkKind("", Readers.CONTROLLERS, "The ID of the latest write through a central host", "NAME")
 _BY_KEY = {kind.key: kind for kind in KINDS}

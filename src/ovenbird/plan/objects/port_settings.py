@@ -130,7 +130,7 @@ def next_hop_ports(routes: Iterable[Route], networks: Iterable[Key], view: Inven
                 number = parse_address(route.via)
                 owners = view.address_owners(key, number) if number in parse_subnet(network.cidr) else ()
             elif network.cidr6 and is_within(route.via, network.cidr6):
-                owners = view.mac_owners(_mac_from_eui64(route.via))
+                owners = view.mac_owners(mac_from_eui64(route.via))
             else:
                 continue
             for owner in owners:
@@ -138,7 +138,7 @@ def next_hop_ports(routes: Iterable[Route], networks: Iterable[Key], view: Inven
                     yield from (owner, *(Key("Port", holder) for holder in port.holders))
 
 
-def _mac_from_eui64(address: str) -> str:
+def mac_from_eui64(address: str) -> str:
     """Return the MAC address from which an EUI-64 IPv6 address is derived (RFC 4291 appendix A)."""
     octets = (address6_to_int(address) & 0xFFFFFFFFFFFFFFFF).to_bytes(8)
     return (bytes((octets[0] ^ 0x02,)) + octets[1:3] + octets[5:]).hex(":")

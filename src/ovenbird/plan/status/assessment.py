@@ -1,6 +1,6 @@
 """Evaluates the health of a cluster: independent rules turn one snapshot into a status and its reasons. Pure.
 
-docs/reference/health.md lists the rules. Those for databases, hosts, gateways and the data path are in the `rules`
+`Rule` declares them. Those for databases, hosts, gateways and the data path are in the `rules`
 package. A failed query alone never makes the status DOWN; `tests/core/status/test_health.py` checks this as a property.
 """
 
@@ -28,13 +28,15 @@ from ovenbird.plan.status.reason import (
     down,
     unknown,
 )
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.active_backup import pacemaker_rules
 from ovenbird.plan.status.rules.address_conflicts import address_rules
 from ovenbird.plan.status.rules.databases import database_rules
 from ovenbird.plan.status.rules.exhaustion import exhaustion_rules, exhaustion_warnings
+from ovenbird.plan.status.rules.forwarding import why_not_forwarding
 from ovenbird.plan.status.rules.gateways import gateway_findings, loss_warnings, unanswered_next_hops
 from ovenbird.plan.status.rules.hosts import host_rules, host_warnings
-from ovenbird.plan.status.rules.ip_paths import ip_path_warnings
+from ovenbird.plan.status.rules.ip_paths import gateways_without_ip, ip_path_warnings
 from ovenbird.plan.status.rules.ipsec import ipsec_rules
 from ovenbird.plan.status.rules.load_balancers import load_balancer_rules, target_warnings
 from ovenbird.plan.status.rules.networks import network_rules
@@ -93,16 +95,16 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     states = ", ".join(f"{northd.host} {northd.state.value}{_age_suffix(northd.age_s)}" for northd in snapshot.northds)
     hosts = [northd.host for northd in snapshot.northds]
     if not active and not unresponsive and any(northd.age_s is not None for northd in by_state[NorthdState.STANDBY]):
-        yield degraded("northd.taking_over", "northd", f"no ovn-northd has reported being active yet: {states}").on(
+        yield degraded(Rule.NORTHD_TAKING_OVER, "northd", f"no ovn-northd has reported being active yet: {states}").on(
             *hosts
         )
     elif not active and not unresponsive:
         hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}"
-        yield down("northd.none_active", "northd", f"no ovn-northd is active: {states}", Note(hint)).on(*hosts)
+        yield down(Rule.NORTHD_NONE_ACTIVE, "northd", f"no ovn-northd is active: {states}", Note(hint)).on(*hosts)
     elif not active:
-        yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {states}").on(*hosts)
+        yield unknown(Rule.NORTHD_UNKNOWN_ACTIVE, "northd", f"no ovn-northd is known to be active: {states}").on(*hosts)
     if len(active) > 1:
-        yield degraded("northd.two_active", "northd", f"more than one ovn-northd reports being active: {states}").on(
+        yield degraded(Rule.NORTHD_TWO_ACTIVE, "northd", f"more than one ovn-northd reports being active: {states}").on(
             *hosts
         )
     for northd in snapshot.northds:
@@ -111,16 +113,16 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 def _northd(northd: Northd, *, is_covered: bool) -> Iterator[Reason]:
     if northd.state in (NorthdState.STOPPED, NorthdState.PAUSED):
-        yield degraded("northd.missing", "northd", f"ovn-northd on {northd.host} is {northd.state.value}").on(
+        yield degraded(Rule.NORTHD_MISSING, "northd", f"ovn-northd on {northd.host} is {northd.state.value}").on(
             northd.host
         )
     elif northd.state is NorthdState.UNKNOWN and northd.hangs:
         message = f"ovn-northd on {northd.host} is running but not responding: it is hung or busy with a large change"
         hint = f"if this persists, kill ovn-northd on {northd.host}; the agent restarts it"
-        yield degraded("northd.hangs", "northd", message, Remedy(hint)).on(northd.host)
+        yield degraded(Rule.NORTHD_HANGS, "northd", message, Remedy(hint)).on(northd.host)
     elif northd.state is NorthdState.UNKNOWN and is_covered:
         message = f"the state of ovn-northd on {northd.host} is unknown{because(northd.why)}"
-        yield unknown("northd.unknown", "northd", message).on(northd.host)
+        yield unknown(Rule.NORTHD_UNKNOWN, "northd", message).on(northd.host)
 
 
 def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -135,7 +137,7 @@ def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
     )
     log = f"ovn-northd.log on {', '.join(active)}" if active else "ovn-northd.log"
     hint = f"changes do not reach the hosts; {TRAFFIC_CONTINUES}. See {log}"
-    yield degraded("northd.behind", "northd", message, Note(hint)).explained_by(*active)
+    yield degraded(Rule.NORTHD_BEHIND, "northd", message, Note(hint)).explained_by(*active)
 
 
 def _age_suffix(age_s: float | None) -> str:
@@ -153,11 +155,11 @@ def controller_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check the active controller."""
     seen = snapshot.controller
     if seen.holder is None or seen.epoch is None:
-        yield unknown("controller.unknown", "controller", f"the active controller is unknown{because(seen.why)}")
+        yield unknown(Rule.CONTROLLER_UNKNOWN, "controller", f"the active controller is unknown{because(seen.why)}")
         return
     if not seen.holder:
         yield degraded(
-            "controller.none",
+            Rule.CONTROLLER_NONE,
             "controller",
             "there is no active controller: changes to the desired state are not applied",
         )
@@ -165,17 +167,19 @@ def controller_rules(snapshot: Snapshot) -> Iterator[Reason]:
     if seen.nb_epoch is not None and seen.nb_epoch != seen.epoch:
         message = f"NB is at epoch {seen.nb_epoch}, but the controller on {seen.holder} has epoch {seen.epoch}"
         message += ": a controller takeover is in progress"
-        yield degraded("controller.fence", "controller", message).explained_by(seen.holder)
+        yield degraded(Rule.CONTROLLER_FENCE, "controller", message).explained_by(seen.holder)
     if seen.nb_epoch is None:
-        yield unknown("controller.unknown", "controller", f"the controller's state in NB is unknown{because(seen.why)}")
+        yield unknown(
+            Rule.CONTROLLER_UNKNOWN, "controller", f"the controller's state in NB is unknown{because(seen.why)}"
+        )
     if seen.confirmed_age_s is not None and seen.confirmed_age_s > CONFIRM_STALE_S:
         age = f"{seen.confirmed_age_s:.0f} s"
         message = f"the controller on {seen.holder} has had no NB write confirmed for {age}{because(seen.why)}"
-        yield degraded("controller.silent", "controller", message).explained_by(seen.holder)
+        yield degraded(Rule.CONTROLLER_SILENT, "controller", message).explained_by(seen.holder)
     declared, held = seen.declared_revision, seen.nb_revision
     if declared is not None and held is not None and held < declared:
         yield degraded(
-            "controller.behind",
+            Rule.CONTROLLER_BEHIND,
             "controller",
             f"NB is at revision {held}, but the desired state is at revision {declared}",
         )
@@ -190,22 +194,22 @@ def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
             continue
         if chassis.registered is None:
             yield unknown(
-                "chassis.unknown", name, f"it is unknown whether {name} is registered in SB{because(chassis.why)}"
+                Rule.CHASSIS_UNKNOWN, name, f"it is unknown whether {name} is registered in SB{because(chassis.why)}"
             )
         elif not chassis.registered:
-            yield degraded("chassis.unregistered", name, f"{name} is not registered as a chassis in SB")
+            yield degraded(Rule.CHASSIS_UNREGISTERED, name, f"{name} is not registered as a chassis in SB")
         if chassis.heartbeat_age_s is None:
             message = f"the state of the agent on {name} is unknown{because(chassis.heartbeat_why)}"
-            yield unknown("chassis.agent_unknown", name, message)
+            yield unknown(Rule.CHASSIS_AGENT_UNKNOWN, name, message)
         elif is_silent(chassis.heartbeat_age_s):
             age = f"{chassis.heartbeat_age_s:.0f} s"
-            yield unknown("chassis.agent_silent", name, f"the agent on {name} has sent no heartbeat for {age}")
+            yield unknown(Rule.CHASSIS_AGENT_SILENT, name, f"the agent on {name} has sent no heartbeat for {age}")
         else:
             yield from _daemons(chassis)
         if chassis.registered and _lags(snapshot, chassis.nb_cfg):
             has = f"nb_cfg {chassis.nb_cfg or 0} of {snapshot.sb_cfg}"
             message = f"{name} is lagging: it has not applied the latest changes ({has})"
-            yield degraded("chassis.lagging", name, message)
+            yield degraded(Rule.CHASSIS_LAGGING, name, message)
 
 
 def _undeclared(snapshot: Snapshot, chassis: Chassis) -> Reason:
@@ -215,18 +219,18 @@ def _undeclared(snapshot: Snapshot, chassis: Chassis) -> Reason:
         if host.is_chassis and host.endpoint in chassis.addresses:
             message += f": it has the address of {host.name}, {host.endpoint}, which therefore cannot register"
             remedy = Remedy.run("", command, "to delete the stale chassis")
-            return degraded("chassis.undeclared", chassis.name, message, remedy).on(host.name)
+            return degraded(Rule.CHASSIS_UNDECLARED, chassis.name, message, remedy).on(host.name)
     hint = f"add the host to the cluster, with --adopt if it still runs OVN, or delete the chassis: `{command}`"
-    return degraded("chassis.undeclared", chassis.name, message, Remedy(hint))
+    return degraded(Rule.CHASSIS_UNDECLARED, chassis.name, message, Remedy(hint))
 
 
 def _daemons(chassis: Chassis) -> Iterator[Reason]:
     for daemon in chassis.dead_daemons:
-        yield degraded("chassis.daemon_dead", chassis.name, f"{daemon} is not running on {chassis.name}")
+        yield degraded(Rule.CHASSIS_DAEMON_DEAD, chassis.name, f"{daemon} is not running on {chassis.name}")
     if chassis.connected is False:
         message = f"ovn-controller on {chassis.name} is not connected to SB"
         hint = "a standby gateway cannot take over without this connection"
-        yield degraded("chassis.disconnected", chassis.name, message, Note(hint))
+        yield degraded(Rule.CHASSIS_DISCONNECTED, chassis.name, message, Note(hint))
 
 
 def _lags(snapshot: Snapshot, nb_cfg: int | None) -> bool:
@@ -247,7 +251,7 @@ def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
         else:
             message = f"{name} is down or unreachable: BFD to it is down on {by}"
             hint = f"check the power and network of {name}; its last report is out of date"
-        yield degraded("chassis.dead", name, message, Remedy(hint))
+        yield degraded(Rule.CHASSIS_DEAD, name, message, Remedy(hint))
 
 
 def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -258,11 +262,11 @@ def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
         ends = [reported[pair] for pair in ((first, second), (second, first)) if pair in reported]
         subject = f"{first}-{second}"
         if not ends:
-            yield unknown("bfd.unknown", subject, f"the state of BFD between {first} and {second} is unknown").on(
+            yield unknown(Rule.BFD_UNKNOWN, subject, f"the state of BFD between {first} and {second} is unknown").on(
                 first, second
             )
         elif not all(ends):
-            yield degraded("bfd.down", subject, f"BFD between {first} and {second} is down").on(first, second)
+            yield degraded(Rule.BFD_DOWN, subject, f"BFD between {first} and {second} is down").on(first, second)
 
 
 def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
@@ -294,18 +298,22 @@ def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Check each router that has a gateway port."""
     if snapshot.routers is None:
         yield unknown(
-            "router.unknown", "routers", f"the routers' active gateways are unknown{because(snapshot.routers_why)}"
+            Rule.ROUTER_UNKNOWN, "routers", f"the routers' active gateways are unknown{because(snapshot.routers_why)}"
         )
         return
     live = gateway_liveness(snapshot)
     stranded = [router.name for router in snapshot.routers if _has_no_gateway(router, live)]
-    verdict = HealthStatus.DOWN if len(stranded) == len(snapshot.routers) else HealthStatus.DEGRADED
+    without_ip = gateways_without_ip(snapshot)
+    cut_off = {one.name: why for one in snapshot.routers if (why := why_not_forwarding(snapshot, one, without_ip))}
+    verdict = HealthStatus.DOWN if len({*stranded, *cut_off}) == len(snapshot.routers) else HealthStatus.DEGRADED
     for router in snapshot.routers:
         if router.name in stranded:
             yield _no_gateway_reason(router, verdict)
+        elif router.name in cut_off:
+            yield _not_forwarding_reason(router, cut_off[router.name], verdict)
         elif router.active is None:
             message = f"the active gateway of {router.name} is unknown{because(router.why)}"
-            yield unknown("router.unknown", router.name, message)
+            yield unknown(Rule.ROUTER_UNKNOWN, router.name, message)
         else:
             yield from _moved(router)
             yield from _standby_reasons(router, live, snapshot.drained)
@@ -351,15 +359,21 @@ def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
         else Remedy("SB lists no gateway for this router: run `ovenbird gateway list`")
     )
     message = f"{router.name} has no active gateway: {cause}"
-    reason = (down if verdict is HealthStatus.DOWN else degraded)("router.no_gateway", router.name, message, hint)
+    reason = (down if verdict is HealthStatus.DOWN else degraded)(Rule.ROUTER_NO_GATEWAY, router.name, message, hint)
     return reason.explained_by(*_candidates(router))
+
+
+def _not_forwarding_reason(router: RouterView, why: str, verdict: HealthStatus) -> Reason:
+    message = f"{router.name} has no external traffic: its gateway {router.active} does not forward ({why})"
+    reason = (down if verdict is HealthStatus.DOWN else degraded)(Rule.ROUTER_NOT_FORWARDING, router.name, message)
+    return reason.explained_by(router.active or "")
 
 
 def _moved(router: RouterView) -> Iterator[Reason]:
     preferred = router.gateways[0][0] if router.gateways else router.active
     if preferred and router.active != preferred:
         message = f"{router.name} is active on {router.active} instead of its preferred gateway {preferred}"
-        yield degraded("router.moved", router.name, message).explained_by(preferred)
+        yield degraded(Rule.ROUTER_MOVED, router.name, message).explained_by(preferred)
 
 
 def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
@@ -367,7 +381,10 @@ def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: 
     if len(router.gateways) > 1 and len(router.gateways) - len(dead) <= 1:
         message = f"{router.name} has no standby gateway (down: {', '.join(dead)})"
         yield degraded(
-            "router.last_gateway", router.name, message, Note("one more gateway failure stops its north-south traffic")
+            Rule.ROUTER_LAST_GATEWAY,
+            router.name,
+            message,
+            Note("one more gateway failure stops its north-south traffic"),
         ).explained_by(*dead)
         return
     others = standbys(router, live)
@@ -375,7 +392,7 @@ def _standby_reasons(router: RouterView, live: dict[str, bool | None], drained: 
         message = f"{router.name} has no standby gateway (drained: {', '.join(others)})"
         command = f"ovenbird gateway undrain {others[0]}"
         remedy = Remedy(f"Run `{command}` when the maintenance is finished", command)
-        yield degraded("router.drained_standby", router.name, message, remedy).explained_by(*others)
+        yield degraded(Rule.ROUTER_DRAINED_STANDBY, router.name, message, remedy).explained_by(*others)
 
 
 def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
@@ -400,9 +417,11 @@ def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
         kind, _, name = problem.subject.partition("/")
         if kind == FOREIGN_KIND:
             hint = "Move it in that system, or run `ovenbird gateway move` to try again"
-            yield degraded("foreign_router.disputed", name, f"the foreign router {name} {problem.detail}", Remedy(hint))
+            yield degraded(
+                Rule.FOREIGN_ROUTER_DISPUTED, name, f"the foreign router {name} {problem.detail}", Remedy(hint)
+            )
         else:
-            yield degraded("problem", problem.subject, f"{problem.subject}: {problem.detail}")
+            yield degraded(Rule.PROBLEM, problem.subject, f"{problem.subject}: {problem.detail}")
 
 
 RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (

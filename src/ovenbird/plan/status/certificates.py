@@ -11,6 +11,7 @@ from ovenbird.model.records.marks import RENEWAL_MARK
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.operations.ca_rotation import CaRotation
 from ovenbird.plan.status.reason import Remedy
+from ovenbird.plan.status.rule import Rule
 
 DAY_S = 86400
 WARN_S = 60 * DAY_S
@@ -83,7 +84,7 @@ def replace_ca_hint(host: str) -> str:
 
 def certificate_problems(
     certificates: Mapping[str, CertificateReport], now_s: float, own_keys: str = ""
-) -> Iterator[tuple[str, str, str, Remedy]]:
+) -> Iterator[tuple[Rule, str, str, Remedy]]:
     """Yield the rule, host, message and remedy for each certificate that needs an operator's attention.
 
     `own_keys` is the key directory if the operator issues and renews the certificates manually.
@@ -93,17 +94,17 @@ def certificate_problems(
         replacement = Remedy(by_hand or rejoin_hint(host))
         if not one.serial:
             waits = bool(one.host)  # for its first certificate; its message includes the hint
-            yield "certificate.unusable", host, f"{host}: {one.trouble}", Remedy("") if waits else replacement
+            yield Rule.CERTIFICATE_UNUSABLE, host, f"{host}: {one.trouble}", Remedy("") if waits else replacement
         elif remaining_validity_s(one, now_s) < 0:
             message = f"the certificate of {host} {describe_expiry(one, now_s)}: other hosts reject its connections"
-            yield "certificate.ended", host, message, replacement
+            yield Rule.CERTIFICATE_ENDED, host, message, replacement
         elif one.host != host and not own_keys:
-            yield "certificate.other_host", host, f"{host} is using the certificate of {one.host}", replacement
+            yield Rule.CERTIFICATE_OTHER_HOST, host, f"{host} is using the certificate of {one.host}", replacement
         elif is_renewal_overdue(one, now_s):
             why = f", and renewal has failed: {one.trouble}" if one.trouble else ""
             message = f"the certificate of {host} {describe_expiry(one, now_s)}{why}"
             renewal = Remedy.ending_in("Run", f"ovenbird cert renew {host}")
-            yield "certificate.ending", host, message, replacement if own_keys else renewal
+            yield Rule.CERTIFICATE_ENDING, host, message, replacement if own_keys else renewal
 
 
 def is_renewal_overdue(certificate: CertificateReport, now_s: float) -> bool:

@@ -16,6 +16,7 @@ from ovenbird.model.records.clients import DatabaseClient, Servers
 from ovenbird.model.reports.facts import CertificateReport
 from ovenbird.plan.status.certificates import describe_expiry, is_renewal_overdue
 from ovenbird.plan.status.reason import Finding, Reason, Remedy, StatusFinding, degraded, warning
+from ovenbird.plan.status.rule import Rule
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +58,7 @@ def needs(client: DatabaseClient, site: ClientSite) -> list[Need]:
 
 def client_reasons(found: Iterable[Need]) -> Iterator[Reason]:
     """Yield the urgent needs."""
-    return (degraded(each.rule, each.client, each.message, Remedy(each.hint)) for each in found if each.is_urgent)
+    return (degraded(Rule(each.rule), each.client, each.message, Remedy(each.hint)) for each in found if each.is_urgent)
 
 
 def client_warnings(found: Iterable[Need]) -> Iterator[StatusFinding]:
@@ -74,17 +75,22 @@ def _certificate(client: DatabaseClient, site: ClientSite) -> Iterator[tuple[str
         is_issued = client.renewed is not None and client.renewed.first_trusted == signing_ca
     step = "install its new files" if is_issued else f"run `ovenbird client renew {client.name}`, install the files"
     if site.trusted and own.ca not in site.trusted:
-        yield "client.certificate", "is locked out: the cluster no longer trusts the CA of its certificate", step, True
+        yield (
+            Rule.CLIENT_CERTIFICATE,
+            "is locked out: the cluster no longer trusts the CA of its certificate",
+            step,
+            True,
+        )
     elif rejects_servers:
-        yield "client.certificate", "cannot reconnect: it trusts only the CA that the servers had before", step, True
+        yield Rule.CLIENT_CERTIFICATE, "cannot reconnect: it trusts only the CA that the servers had before", step, True
     elif is_renewal_overdue(report, site.now_s):
-        yield "client.certificate", f"has a certificate that {describe_expiry(report, site.now_s)}", step, True
+        yield Rule.CLIENT_CERTIFICATE, f"has a certificate that {describe_expiry(report, site.now_s)}", step, True
     elif site.next_ca and own.ca != site.next_ca:
         message = "needs a certificate from the new CA before the rotation continues"
         again = ", and new files again right afterwards, because it reads only one CA" if client.only_trusted_ca else ""
-        yield "client.certificate", message + again, step, False
+        yield Rule.CLIENT_CERTIFICATE, message + again, step, False
     elif is_issued:
-        yield "client.certificate", "has a new certificate that is not known to be installed", step, False
+        yield Rule.CLIENT_CERTIFICATE, "has a new certificate that is not known to be installed", step, False
 
 
 def _servers(client: DatabaseClient, now: Servers) -> Iterator[tuple[str, str, str, bool]]:
@@ -92,7 +98,12 @@ def _servers(client: DatabaseClient, now: Servers) -> Iterator[tuple[str, str, s
     if set(known.addresses) != set(now.addresses):
         message = f"connects to {', '.join(known.addresses)}, but the databases are at {', '.join(now.addresses)}"
         step = f"configure it as `ovenbird client show {client.name}` prints"
-        yield "client.addresses", message, step, set(known.addresses).isdisjoint(now.addresses)
+        yield Rule.CLIENT_ADDRESSES, message, step, set(known.addresses).isdisjoint(now.addresses)
     ids = [(known.cluster_ids.get(name), now.cluster_ids.get(name)) for name in client.databases]
     if any(before and after and before != after for before, after in ids):
-        yield "client.restart", "rejects the databases as stale, because they were recovered since it started", "", True
+        yield (
+            Rule.CLIENT_RESTART,
+            "rejects the databases as stale, because they were recovered since it started",
+            "",
+            True,
+        )

@@ -71,6 +71,8 @@ class ReportedState:
     """By role: a database's leader, ovn-northd or the controller. Roles with an unknown holder are absent."""
     troubles: Mapping[tuple[str, str], str] = field(default_factory=dict)
     """(kind, subject) -> cause."""
+    began_ms: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """When each fault was first seen, in Unix milliseconds. Older versions did not store it."""
     written: int = 0
     """How many times the state has been stored."""
     repairs: Mapping[str, int] = field(default_factory=dict)
@@ -82,7 +84,9 @@ class ReportedState:
         """Return the state in its stored form."""
         holders = {task: [holder.host, holder.number] for task, holder in sorted(self.holders.items())}
         troubles, repairs = sorted(map(list, self.troubles)), dict(sorted(self.repairs.items()))
-        return json.dumps({"holders": holders, "troubles": troubles, "written": self.written, "repairs": repairs})
+        began = [[*trouble, at_ms] for trouble, at_ms in sorted(self.began_ms.items())]
+        stored = {"holders": holders, "troubles": troubles, "written": self.written, "repairs": repairs}
+        return json.dumps(stored | {"began_ms": began})
 
 
 def read_reported_state(text: str) -> ReportedState:
@@ -92,6 +96,7 @@ def read_reported_state(text: str) -> ReportedState:
         return ReportedState(
             holders={str(task): Holder(str(host), int(number)) for task, (host, number) in stored["holders"].items()},
             troubles={(str(kind), str(subject)): "" for kind, subject in stored["troubles"]},
+            began_ms={(str(kind), str(subject)): int(at_ms) for kind, subject, at_ms in stored.get("began_ms", ())},
             written=int(stored["written"]),
             repairs={str(host): int(at_ms) for host, at_ms in stored.get("repairs", {}).items()},
         )
@@ -149,12 +154,14 @@ def changes(
     hosts: Mapping[str, HostView],
     since_s: Mapping[object, float],
     now_s: float,
+    *,
+    now_ms: int | None = None,
 ) -> tuple[tuple[StateChange, ...], ReportedState, dict[object, float]]:
     """Return the events to log, the new reported state, and when each pending change was first seen.
 
-    `since_s` is the third result of the previous call. `now_s` is monotonic.
+    `since_s` is the third result of the previous call. `now_s` is monotonic, and `now_ms` is the Unix time.
     """
-    holders, troubles = dict(reported.holders), dict(reported.troubles)
+    holders, troubles, began_ms = dict(reported.holders), dict(reported.troubles), dict(reported.began_ms)
     found: list[StateChange] = []
     waiting: dict[object, float] = {}
     for task, holder in now.holders.items():
@@ -170,18 +177,23 @@ def changes(
         found.append(_role_change(task, holder, why))
     for trouble in sorted(reported.troubles.keys() ^ now.troubles.keys()):
         seen_s = since_s.get(trouble, now_s)
+        seen_ms = now_ms and now_ms - round(1000 * (now_s - seen_s))
         if now_s - seen_s < DEBOUNCE_S:
             waiting[trouble] = seen_s
         elif trouble in troubles:
             del troubles[trouble]
-            found += _resolution(*trouble, now.members)
+            first_ms = began_ms.pop(trouble, None)
+            found += _resolution(*trouble, now.members, (seen_ms - first_ms) / 1000 if seen_ms and first_ms else 0)
         else:
             (kind, subject), why = trouble, now.troubles[trouble]
             troubles[trouble] = why
+            began_ms |= {trouble: seen_ms} if seen_ms else {}
             found.append(StateChange(kind=kind, subject=subject, text=_FAULT_EVENTS[kind][0].format(subject, why)))
     latest = {name: new[-1].at_ms for name, new in unreported_repairs(reported.repairs, hosts).items()}
     repairs = {name: at_ms for name, at_ms in {**reported.repairs, **latest}.items() if name in hosts}
-    known = ReportedState(holders=holders, troubles=troubles, written=reported.written + 1, repairs=repairs)
+    known = ReportedState(
+        holders=holders, troubles=troubles, began_ms=began_ms, written=reported.written + 1, repairs=repairs
+    )
     return tuple(found), known, waiting
 
 
@@ -197,7 +209,7 @@ def _hosts_of(kind: str, subject: str) -> list[str]:
     return [] if kind == "problem.raised" else subject.partition(" (")[0].split(" and ")
 
 
-def _resolution(kind: str, subject: str, members: frozenset[str] | None) -> Iterator[StateChange]:
+def _resolution(kind: str, subject: str, members: frozenset[str] | None, lasted_s: float) -> Iterator[StateChange]:
     if kind not in _FAULT_EVENTS:  # a newer version may have reported others
         return
     if members is not None and (removed := [host for host in _hosts_of(kind, subject) if host not in members]):
@@ -205,7 +217,16 @@ def _resolution(kind: str, subject: str, members: frozenset[str] | None) -> Iter
         yield StateChange(kind=HOST_GONE, subject=subject, text=text)
     else:
         _, kind, text = _FAULT_EVENTS[kind]
-        yield StateChange(kind=kind, subject=subject, text=text.format(subject))
+        after = f", after {duration(lasted_s)}" if lasted_s > 0 else ""
+        yield StateChange(kind=kind, subject=subject, text=text.format(subject) + after)
+
+
+def duration(seconds: float) -> str:
+    """Return a duration such as "1 min 52 s"."""
+    minutes, rest = divmod(round(seconds), 60)
+    if minutes >= 60:
+        return f"{minutes // 60} h {minutes % 60} min"
+    return f"{minutes} min {rest} s" if minutes else f"{rest} s"
 
 
 def _role_change_cause(

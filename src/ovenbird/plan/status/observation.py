@@ -206,6 +206,8 @@ class RouterView:
     """Chassis that need BFD to its gateways, because they have workloads behind the router (`ref_chassis`)."""
     measured: frozenset[str] = frozenset()
     """Names of the next-hop checks that it depends on."""
+    next_hops: frozenset[str] = frozenset()
+    """Those of its default routes."""
     lacking: Mapping[str, str] | None = None
     """Gateway -> the failed check that this router needs, or the cause of its hold-down; None: unknown."""
     why: str = ""

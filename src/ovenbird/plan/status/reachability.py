@@ -6,20 +6,21 @@ from ovenbird.model.reports.heartbeat import HEARTBEAT_DUE_S, is_reporting, is_s
 from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
 from ovenbird.plan.status.observation import MemberState, Reach, Snapshot
 from ovenbird.plan.status.reason import Reason
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.databases import is_overloaded
 from ovenbird.plan.status.rules.networks import MANAGEMENT
 
-REJECTED = "host.certificate_rejected"
+REJECTED = Rule.HOST_CERTIFICATE_REJECTED
 
 
 def is_dead(snapshot: Snapshot, reason: Reason) -> bool:
     """Whether a reason says that its host is down, and not only that its tunnels are."""
-    return reason.rule == "chassis.dead" and not reports_without_tunnels(snapshot, reason.subject)
+    return reason.rule == Rule.CHASSIS_DEAD and not reports_without_tunnels(snapshot, reason.subject)
 
 
 def cut_off_hosts(reasons: Sequence[Reason]) -> list[str]:
     """Return the hosts that have lost only the management network, and so keep forwarding."""
-    dead = {reason.subject for reason in reasons if reason.rule == "chassis.dead"}
+    dead = {reason.subject for reason in reasons if reason.rule == Rule.CHASSIS_DEAD}
     return [reason.subject for reason in reasons if reason.rule == MANAGEMENT and reason.subject not in dead]
 
 
@@ -28,13 +29,13 @@ def unresponsive_hosts(snapshot: Snapshot, reasons: Sequence[Reason]) -> dict[st
 
     The `cut_off_hosts` are not among them.
     """
-    if any(reason.rule == "database.cut_off" for reason in reasons):
+    if any(reason.rule == Rule.DATABASE_CUT_OFF for reason in reasons):
         return {}  # the observer itself is partitioned
     hosts = {reason.subject: True for reason in reasons if is_dead(snapshot, reason)}
     if not is_overloaded(snapshot):
         hosts |= dict.fromkeys(_unreachable_centrals(snapshot), True)
     for reason in reasons:
-        if reason.rule in ("chassis.agent_silent", REJECTED):
+        if reason.rule in (Rule.CHASSIS_AGENT_SILENT, REJECTED):
             hosts.setdefault(reason.subject, _is_unreachable(snapshot, reason.subject))
     for northd in snapshot.northds:
         # A central host that is no chassis has no rule of its own for its agent.

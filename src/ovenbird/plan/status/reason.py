@@ -3,6 +3,8 @@
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from ovenbird.plan.status.rule import Rule
+
 UNKNOWN_GRACE_S = 15.0
 """A measurement may be missing for this long, as after a start or a change, before it degrades the cluster."""
 TRAFFIC_CONTINUES = "existing traffic continues, with exceptions (ovenbird docs databases-down)"
@@ -131,17 +133,19 @@ def warning(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTH
     return StatusFinding(rule, message, advice.text, subject=subject, remedy=_remedy(advice))
 
 
-def degraded(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
+def degraded(rule: Rule, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason that makes the status DEGRADED."""
-    return Reason(rule, message, advice.text, verdict=HealthStatus.DEGRADED, subject=subject, remedy=_remedy(advice))
+    return Reason(
+        str(rule), message, advice.text, verdict=HealthStatus.DEGRADED, subject=subject, remedy=_remedy(advice)
+    )
 
 
-def unknown(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
+def unknown(rule: Rule, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason for missing evidence. It makes the status DEGRADED, never DOWN."""
     return replace(degraded(rule, subject, message, advice), is_unknown=True)
 
 
-def down(rule: str, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
+def down(rule: Rule, subject: str, message: str, advice: Remedy | Note = _NOTHING) -> Reason:
     """Return a reason that makes the status DOWN."""
     return replace(degraded(rule, subject, message, advice), verdict=HealthStatus.DOWN)
 

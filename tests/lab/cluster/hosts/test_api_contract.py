@@ -37,7 +37,13 @@ class CheckedClient(Client):
 
 def use_diagnosis(api: Client) -> None:
     api.post("/v1/wait", {})
-    for path in ("objects/LoadBalancer/contract", "security-groups/contract/counters", "objects/Port/vm2"):
+    for path in (
+        "objects/LoadBalancer/contract",
+        "security-groups/contract/counters",
+        "objects/Port/vm2",
+        "ports/vm1/drops",
+        "traffic?duration_s=1",
+    ):
         api.get(f"/v1/{path}")
     for target in (OUTSIDE, "vm4"):
         api.get("/v1/trace", query={"from": "vm1", "to": target, "raw": "1"}, timeout_s=60)

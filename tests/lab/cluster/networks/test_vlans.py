@@ -247,7 +247,7 @@ def test_attaching_to_an_unsuitable_host_is_refused(racks: Site) -> None:
     again = racks.cli("port", "attach", "rack-web2", "--node", PLACES["rack-web2"], "--wait")
     assert refused.status == 3
     assert "Port/rack-web2 cannot be attached to g3: g3 has no uplink to ext" in refused.err
-    assert "Network/rack-web is VLAN 201 of ext" in refused.err
+    assert "Network/rack-web is on VLAN 201 of ext" in refused.err
     assert at_gateway.status == 3
     assert "a standby gateway would send with the MAC address of the active one" in at_gateway.err
     assert again.status == 0, again.err

@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass, field
 
 import pytest
-from tests.lab.cluster.site import FULL, Site
+from tests.lab.cluster.site import FULL, OUTSIDE, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync
@@ -125,3 +125,32 @@ def test_tolerated_fault_is_at_most_one_problem(breakable: Site, case: Case) -> 
     for problem in problems:
         assert case.host in problem["title"]
         run_repair(breakable, problem)
+
+
+GATEWAYS = "g1", "g2"
+ALL_LOST, NO_CHANGES = "all external traffic through the gateways is lost", "changes are blocked, at least on c1"
+
+
+@pytest.mark.parametrize(
+    ("kind", "hosts", "parameters", "impact"),
+    [
+        ("link-down", GATEWAYS, {"interface": "eth1"}, ALL_LOST),
+        ("next-hop-cut", GATEWAYS, {}, ALL_LOST),
+        ("power-off", GATEWAYS, {}, ALL_LOST),
+        ("ip-drop", GATEWAYS, {}, "the external traffic on public may be lost"),
+        ("kill", GATEWAYS, {"daemon": "agent"}, ""),
+        ("power-off", ("c2", "c3"), {}, NO_CHANGES),
+    ],
+    ids=lambda value: "-".join(value) if isinstance(value, tuple) else str(value)[:12],
+)
+def test_impact_of_a_fault_on_all_hosts_of_a_role_agrees_with_packets(breakable: Site, kind, hosts, parameters, impact):
+    for host in hosts:
+        Case(kind, host, parameters).inject(breakable)
+
+    def has_impact() -> bool:
+        status = breakable.status()
+        assert (status["impact"], status["verdict"] != "healthy") == (impact, True), status["matters"]
+        return status["verdict"] == ("down" if impact in (ALL_LOST, NO_CHANGES) else "degraded")
+
+    eventually_sync(has_impact, within_s=45, every_s=1)
+    assert ping(breakable.workload("vm1"), OUTSIDE) == ("lost" not in impact)

@@ -6,10 +6,12 @@ that a changed object refers to, and those that depend on it, must be in the tok
 
 from collections.abc import Collection, Iterator
 
+from ovenbird.model.addresses import is_outside_ranges, parse_address
 from ovenbird.model.errors import Problem, Refused
-from ovenbird.model.objects.kinds import Declared, Key, Network, Router, Spec
+from ovenbird.model.objects.kinds import Declared, ExternalNetwork, Key, Network, Router, RouterExternal, Spec
 from ovenbird.model.objects.metadata import METADATA, NetworkObject, set_of
 from ovenbird.model.problems import collapse_similar
+from ovenbird.plan.admission.allocation import pool_of
 from ovenbird.plan.objects.change import Admission, Change
 from ovenbird.plan.objects.index_terms import references
 from ovenbird.plan.objects.inventory import InventoryView
@@ -44,14 +46,19 @@ def _violations(change: Change, view: InventoryView, sets: Collection[str]) -> I
             yield f"{verb} {_place(each.spec)}"
     if old and new and _effective(old) == _effective(new):
         return
-    if change.key.kind == "ExternalNetwork" or (new and _segment(new) != _segment(old)):
-        yield "only administrators connect networks to physical networks"
-    if new is None:
-        return
+    if change.key.kind == "ExternalNetwork":
+        yield "only administrators change external networks"
+    for claim in sorted({*_physical_claims(new, view)} - {*_physical_claims(old, view)}):
+        yield f"only administrators may give it {claim}"
+    if new is not None:
+        yield from _foreign_neighbors(new, view, sets)
+
+
+def _foreign_neighbors(new: Declared, view: InventoryView, sets: Collection[str]) -> Iterator[str]:
     for used in filter(None, map(view.get, _used_by(new))):
         if _is_binding(new.key, used.key) and set_of(used.spec) not in sets:
             yield f"uses {used.key}, which is {_place(used.spec)}"
-    for user in _dependents(change.key, view) if old else ():
+    for user in _dependents(new.key, view):
         if set_of(user.spec) not in sets:
             yield f"would also change {user.key}, which is {_place(user.spec)}"
 
@@ -66,9 +73,27 @@ def _effective(declared: Declared) -> object:
     return declared.spec.model_dump(exclude=set(METADATA)), declared.assigned
 
 
-def _segment(declared: Declared | None) -> tuple[object, ...]:
-    spec = declared.spec if declared else None
-    return (spec.physnet, spec.vlan, spec.cidr) if isinstance(spec, Network) and spec.physnet else ()
+def _physical_claims(declared: Declared | None, view: InventoryView) -> Iterator[str]:
+    """Yield what an object takes of the physical networks, apart from addresses in their pools."""
+    match declared.spec if declared else None:
+        case Network() as network:
+            if network.physnet:
+                yield f"{network.cidr} on {network.segment}"
+            router = view.spec(Router, network.router)
+            routed = (each.network for each in (router.externals if router else ()) if not each.snat)
+            yield from (f"{network.cidr} without SNAT on ExternalNetwork/{name}" for name in routed)
+        case Router() as router:
+            for port in router.externals:
+                yield from _claims_of_gateway_port(port, view)
+
+
+def _claims_of_gateway_port(port: RouterExternal, view: InventoryView) -> Iterator[str]:
+    if not port.snat:  # BGP would advertise the prefixes of its networks
+        yield f"a gateway port without SNAT on ExternalNetwork/{port.network}"
+    external = view.spec(ExternalNetwork, port.network)
+    for address in filter(None, (port.address, *(each.address for each in port.outgoing))):
+        if external and is_outside_ranges(pool_of(external), parse_address(address)):
+            yield f"{address}, which is outside the pool of ExternalNetwork/{port.network}"
 
 
 def _used_by(declared: Declared) -> Iterator[Key]:

@@ -13,6 +13,7 @@ from ovenbird.plan.objects.ipv6 import addresses6_of
 from ovenbird.plan.objects.names import localnet_port
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, degraded, unknown
+from ovenbird.plan.status.rule import Rule
 
 
 def address_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -42,7 +43,7 @@ def _conflict(snapshot: Snapshot, host: str, conflict: AddressConflict) -> Reaso
     for member in snapshot.hosts:
         if conflict.address in (member.address, member.endpoint):
             hint = f"{conflict.address} belongs to the host {member.name}: give {owner or 'the router'} another address"
-    return degraded("address.conflict", owner or conflict.address, message, Remedy(hint))
+    return degraded(Rule.ADDRESS_CONFLICT, owner or conflict.address, message, Remedy(hint))
 
 
 def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Reason:
@@ -64,7 +65,7 @@ def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Re
             f"it may be {suspects}; find the switch port other than {host}'s that learns {conflict.mac}, "
             "and disconnect that machine or stop its Open vSwitch"
         )
-    return degraded("address.duplicate_gateway", router or conflict.port, message, Remedy(hint)).explained_by(
+    return degraded(Rule.ADDRESS_DUPLICATE_GATEWAY, router or conflict.port, message, Remedy(hint)).explained_by(
         *by_host, *silent
     )
 
@@ -76,7 +77,7 @@ def _unchecked(host: str, report: Report) -> Iterator[Reason]:
         is_explained = any(each.state is State.BAD for each in findings.get(physnet, {}).values())
         if not is_explained and report.elapsed_s(unchecked.since_s) > UNKNOWN_GRACE_S:
             message = f"{host} does not check for address conflicts on physical network {physnet}: {unchecked.why}"
-            yield unknown("address.unchecked", host, message, Remedy(f"see the agent's log on {host}"))
+            yield unknown(Rule.ADDRESS_UNCHECKED, host, message, Remedy(f"see the agent's log on {host}"))
 
 
 def _segment(conflict: AddressConflict) -> str:

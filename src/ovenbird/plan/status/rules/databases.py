@@ -12,6 +12,7 @@ from ovenbird.plan.raft.peer_reports import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.status.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, because, degraded, down, unknown, warning
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.active_backup import replica_rules
 
 RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
@@ -45,13 +46,13 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
             hint = (
                 f"On {disk.host}, run `dmesg`, and repair or thaw its storage; a restart of the servers does not help"
             )
-            yield degraded("database.disk_stalled", disk.host, message, Remedy(hint)).on(disk.host)
+            yield degraded(Rule.DATABASE_DISK_STALLED, disk.host, message, Remedy(hint)).on(disk.host)
             continue
         hint = (
             "the databases stop before the disk is full and restart when space is freed; a slow disk delays "
             "every change"
         )
-        yield degraded("database.disk", disk.host, message, Note(hint)).on(disk.host)
+        yield degraded(Rule.DATABASE_DISK, disk.host, message, Note(hint)).on(disk.host)
 
 
 def lost_change_warnings(losses: Iterable[Loss]) -> Iterator[StatusFinding]:
@@ -91,7 +92,7 @@ def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
     if view is not None and not view.is_active_backup and len(view.members) == 2:
         message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
         hint = "Add a third central host with `ovenbird host add NAME`, or run `ovenbird db convert active-backup`"
-        yield degraded("database.two_members", "databases", message, Remedy(hint)).on(*_names(view.members))
+        yield degraded(Rule.DATABASE_TWO_MEMBERS, "databases", message, Remedy(hint)).on(*_names(view.members))
 
 
 def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
@@ -103,11 +104,11 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
     leaders = database.members_in(MemberState.LEADER)
     if not connected and len(voters) - len(lost) < database.quorum:
         yield down(
-            "database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", Remedy(quorum_hint(database))
+            Rule.DATABASE_NO_QUORUM, name, f"{name} has no quorum: {_states(lost)}", Remedy(quorum_hint(database))
         ).on(*_names(lost))
     elif not connected and disconnected and unresponsive:
         yield down(
-            "database.cut_off",
+            Rule.DATABASE_CUT_OFF,
             name,
             f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; no response from "
             f"{_hosts(unresponsive)}",
@@ -116,17 +117,17 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
             ),
         ).on(observer, *_names(disconnected), *_names(unresponsive))
     elif connected and not leaders and not unresponsive and all(one.state is not MemberState.LEADER for one in voters):
-        yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
+        yield degraded(Rule.DATABASE_NO_LEADER, name, f"{name} has no leader: an election is in progress")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
         lead = "The old leader cannot commit and steps down automatically; if not, run"
         remedy = Remedy.ending_in(lead, f"ovenbird db restart {former}")
         message = f"{name}: {_hosts(leaders)} each claim to be the leader"
-        yield degraded("database.two_leaders", name, message, remedy).on(*_names(leaders))
+        yield degraded(Rule.DATABASE_TWO_LEADERS, name, message, remedy).on(*_names(leaders))
     if _is_split(database):
         ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
         yield degraded(
-            "database.two_clusters",
+            Rule.DATABASE_TWO_CLUSTERS,
             name,
             f"split brain: the members of {name} belong to different Raft clusters: {ids}",
             Remedy(
@@ -170,12 +171,12 @@ def _members(database: DatabaseView, *, is_overloaded: bool) -> Iterator[Reason]
         # The network is not why a member of another cluster is disconnected.
         if member.host in database.withdrawn or member.cid in others:
             continue
-        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_remedy(member)).on(
+        yield degraded(Rule.DATABASE_MEMBER_MISSING, name, f"{name}: {_states([member])}", _member_remedy(member)).on(
             member.host
         )
     for member in database.members_in(MemberState.UNKNOWN):
         yield unknown(
-            "database.member_unknown",
+            Rule.DATABASE_MEMBER_UNKNOWN,
             name,
             f"{name}: no response from {member.host}{because(member.why)}",
             Note() if is_overloaded else _member_remedy(member),
@@ -224,10 +225,10 @@ def _stale_members(database: DatabaseView) -> Iterator[Reason]:
         remedy = stale_member_remedy(one)
         if one.state is MemberState.GONE:
             message = f"{counts}: the former member {one.sid} on {one.host} is permanently lost"
-            yield degraded("database.member_gone", name, message, remedy).on(one.host)
+            yield degraded(Rule.DATABASE_MEMBER_GONE, name, message, remedy).on(one.host)
         else:
             message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
-            yield degraded("database.member_undeclared", name, message, remedy).on(one.host)
+            yield degraded(Rule.DATABASE_MEMBER_UNDECLARED, name, message, remedy).on(one.host)
 
 
 def _consistency(database: DatabaseView) -> Iterator[Reason]:
@@ -246,7 +247,9 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
         hint = f"Too few consistent members remain to replace it: run `ovenbird db recover --inconsistent` on {where}"
     leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
     message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
-    yield (down if leads else degraded)("database.inconsistent", name, message, Remedy(hint)).on(*database.inconsistent)
+    yield (down if leads else degraded)(Rule.DATABASE_INCONSISTENT, name, message, Remedy(hint)).on(
+        *database.inconsistent
+    )
 
 
 def _withdrawn(database: DatabaseView) -> Iterator[Reason]:
@@ -255,10 +258,10 @@ def _withdrawn(database: DatabaseView) -> Iterator[Reason]:
     for host, fault in sorted(database.withdrawn.items()):
         if fault == DIVERGED:
             message = f"{name} on {host} has diverged: it has applied changes that the leader does not have"
-            yield degraded("database.diverged", name, message, Remedy(hint)).on(host)
+            yield degraded(Rule.DATABASE_DIVERGED, name, message, Remedy(hint)).on(host)
         else:
             message = f"{name} on {host} is outdated: its file is older than its last run, so it must not vote"
-            yield degraded("database.outdated", name, message, Remedy(hint)).on(host)
+            yield degraded(Rule.DATABASE_OUTDATED, name, message, Remedy(hint)).on(host)
 
 
 def _names(members: Iterable[Member]) -> list[str]:

@@ -7,6 +7,7 @@ from ovenbird.model.reports.sections import UsageReport
 from ovenbird.plan.chassis.switch import Datapath
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, degraded, warning
+from ovenbird.plan.status.rule import Rule
 
 WARNING_PERCENT, FULL_PERCENT = 70, 90
 MANY_ADDRESSES = 10_000
@@ -51,9 +52,9 @@ def _shortages(snapshot: Snapshot) -> Iterator[tuple[int, Reason]]:
             setter = "ovs-appctl dpctl/ct-set-maxconns " if is_userspace else "sysctl net.netfilter.nf_conntrack_max="
             purpose = "to make room, and set max_connections on the Port or Router that is responsible"
             remedy = Remedy.run(host, f"{setter}{max(1 << 18, 2 * usage.conntrack_max)}", purpose)
-            yield percent, degraded("host.conntrack_full", host, message, remedy)
+            yield percent, degraded(Rule.HOST_CONNTRACK_FULL, host, message, remedy)
         for router, percent in usage.snat_percent.items():
             if percent >= WARNING_PERCENT:
                 message = f"{router} on {host} uses {percent} % of its SNAT ports {usage.snat_users.get(router, '')}"
                 remedy = Remedy("Give that workload a floating IP or an outgoing address, or set its max_connections")
-                yield percent, degraded("host.snat_ports", host, message, remedy)
+                yield percent, degraded(Rule.HOST_SNAT_PORTS, host, message, remedy)

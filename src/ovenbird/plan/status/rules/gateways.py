@@ -19,6 +19,7 @@ from ovenbird.plan.gateways.requirements import UPLINK
 from ovenbird.plan.gateways.values import Cause
 from ovenbird.plan.status.observation import Report, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Note, Reason, Remedy, StatusFinding, degraded, unknown, warning
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.ip_paths import ip_path_findings
 from ovenbird.plan.status.rules.tunnels import tunnel_traffic
 
@@ -48,7 +49,7 @@ def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Reason]:
                 hint = (
                     f"Check the load and the errors of its links. If one is faulty, run `ovenbird gateway drain {name}`"
                 )
-            yield unknown("gateway.unknown", name, message, Remedy(hint))
+            yield unknown(Rule.GATEWAY_UNKNOWN, name, message, Remedy(hint))
 
 
 def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
@@ -80,13 +81,13 @@ def _losses(gateways: Mapping[str, HostFacts]) -> Iterator[Reason]:
     for name, facts in gateways.items():
         if facts.yielded:
             hint = "It returns automatically once a controller has moved them"
-            yield degraded("gateway.yielded", name, f"gateway {name} keeps BFD down: {facts.yielded}", Note(hint))
+            yield degraded(Rule.GATEWAY_YIELDED, name, f"gateway {name} keeps BFD down: {facts.yielded}", Note(hint))
         hint = (
             f"On {name}, run `ip -s link`, and check the cables, and the load, errors and MTU of its switch ports. If "
             f"the link is faulty and not merely full, run `ovenbird gateway drain {name}`"
         )
         for why in own_losses(name, gateways):
-            yield degraded("gateway.loss", name, f"gateway {name}: {why}", Remedy(hint))
+            yield degraded(Rule.GATEWAY_LOSS, name, f"gateway {name}: {why}", Remedy(hint))
 
 
 def bfd_warnings(cluster: Cluster, pressures: Mapping[str, CpuPressureReport], now_s: float) -> Iterator[StatusFinding]:
@@ -127,7 +128,7 @@ def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reaso
         place = f"{gateway.name} on physical network {gateway.physnet}"
         hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
         for what in gateway.bad:
-            yield degraded("gateway.bad", gateway.name, f"gateway {place}: {what}", Note(hint))
+            yield degraded(Rule.GATEWAY_BAD, gateway.name, f"gateway {place}: {what}", Note(hint))
         if not gateway.unfit or gateway.bad or gateway.name in lossy:
             continue
         facts = snapshot.reports[gateway.name].facts if gateway.name in snapshot.reports else NO_FACTS
@@ -136,14 +137,17 @@ def _failed_checks(snapshot: Snapshot, lossy: Collection[str]) -> Iterator[Reaso
             if down := sorted(host for host, is_up in facts.bfd_up.items() if is_up is False):
                 step = f"Allow {tunnel_traffic(snapshot.ipsec)} between {gateway.name} and {first_few(down)}"
                 yield degraded(
-                    "gateway.loss", gateway.name, message, Remedy(f"{step}, and check the links between them")
+                    Rule.GATEWAY_LOSS, gateway.name, message, Remedy(f"{step}, and check the links between them")
                 )
             else:
-                yield degraded("gateway.loss", gateway.name, message)
+                yield degraded(Rule.GATEWAY_LOSS, gateway.name, message)
         else:
             message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
             yield degraded(
-                "gateway.held_down", gateway.name, message, Note("it becomes eligible for routers again automatically")
+                Rule.GATEWAY_HELD_DOWN,
+                gateway.name,
+                message,
+                Note("it becomes eligible for routers again automatically"),
             )
 
 
@@ -152,7 +156,7 @@ def _autonomy(snapshot: Snapshot) -> Iterator[Reason]:
         if one.works_alone is False:
             message = f"gateway {one.name} cannot take over if the central hosts are down: {one.why}"
             yield degraded(
-                "gateway.needs_central",
+                Rule.GATEWAY_NEEDS_CENTRAL,
                 one.name,
                 message,
                 Remedy("see the logs of ovnsb_relay and the agent on that gateway"),
@@ -162,11 +166,11 @@ def _autonomy(snapshot: Snapshot) -> Iterator[Reason]:
                 f"{one.name} is serving the routers from its local replica of SB, because {one.failed_peer} failed"
             )
             hint = "it receives changes again once a controller is active and not in maintenance mode"
-            yield degraded("gateway.on_copy", one.name, message, Note(hint)).explained_by(one.failed_peer)
+            yield degraded(Rule.GATEWAY_ON_COPY, one.name, message, Note(hint)).explained_by(one.failed_peer)
         elif one.path == "copy":
             message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
             yield degraded(
-                "gateway.on_copy",
+                Rule.GATEWAY_ON_COPY,
                 one.name,
                 message,
                 Note("failover still works, but the gateway receives no changes; check its network"),
@@ -192,7 +196,7 @@ def _separated_pairs(snapshot: Snapshot) -> Iterator[Reason]:
         else:
             message = f"gateway {known.lost} is down, so {first if known.lost == second else second} has no standby"
             hint = f"{known.lost} is added back automatically when it is reachable again"
-        yield degraded("gateway.apart", subject, message, Note(hint)).on(first, second)
+        yield degraded(Rule.GATEWAY_APART, subject, message, Note(hint)).on(first, second)
 
 
 def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
@@ -205,7 +209,7 @@ def _unlearned_addresses(snapshot: Snapshot) -> Iterator[Reason]:
             f"{one.next_hop} replies to other addresses there, but not to this one"
         )
         hint = f"look up {one.mac} in the MAC tables of the switches upstream of {one.gateway}; announcements continue"
-        yield degraded("gateway.not_learnt", one.gateway, message, Remedy(hint))
+        yield degraded(Rule.GATEWAY_NOT_LEARNT, one.gateway, message, Remedy(hint))
 
 
 WINDOW_S = 3600

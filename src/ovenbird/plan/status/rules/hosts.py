@@ -12,6 +12,7 @@ from ovenbird.plan.gateways.requirements import FLOWS
 from ovenbird.plan.status.certificates import replace_ca_hint
 from ovenbird.plan.status.observation import MemberState, Reach, Report, Snapshot
 from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, because, degraded, unknown, warning
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.databases import is_overloaded
 
 
@@ -24,33 +25,35 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
             "did not respond in time may be healthy"
         )
         hint = f"On {snapshot.observer}, run `top` to find the load, and check the status on another central host"
-        yield unknown("host.overloaded", snapshot.observer, message, Remedy(hint))
+        yield unknown(Rule.HOST_OVERLOADED, snapshot.observer, message, Remedy(hint))
     yield from _rejected_certificates(snapshot)
     for name in sorted(snapshot.joining):
         message = f"{name} is joining, and the agent on {snapshot.observer} has not loaded the new configuration yet"
         hint = f"Wait a few seconds; if this persists, run `journalctl -u ovenbird` on {snapshot.observer}"
-        yield degraded("host.joining", name, message, Remedy(hint))
+        yield degraded(Rule.HOST_JOINING, name, message, Remedy(hint))
     yield from _stray_machines(snapshot)
     for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
         cut_off = list(group)
         names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
         message = f"{name} cannot reach the upstream router, which disconnects {names}: {cut_off[0].evidence}"
         hint = f"Check the cabling and the VLANs of the uplink of {name}, or set `distributed: false`"
-        yield degraded("host.no_upstream", name, message, Remedy(hint))
+        yield degraded(Rule.HOST_NO_UPSTREAM, name, message, Remedy(hint))
     for host in snapshot.hosts:
         if (report := snapshot.reports.get(host.name)) is not None:
             if report.facts.leaving:
                 step = f"Wait for {host.name} to boot; it returns to service automatically"
-                yield degraded("host.shutting_down", host.name, f"{host.name} is shutting down", Remedy(step))
+                yield degraded(Rule.HOST_SHUTTING_DOWN, host.name, f"{host.name} is shutting down", Remedy(step))
             yield from _tasks(host.name, report.facts)
             yield from _not_repaired(host.name, report.facts)
             yield from _version(host.name, report.facts)
             yield from _switch(host.name, report.facts)
             for feature, why in report.facts.features_off.items():
                 remedy = Remedy("Upgrade Ovenbird, or use a tested release of OVN: `ovenbird docs requirements`")
-                yield degraded("host.feature_off", host.name, f"{host.name} has switched off {feature}: {why}", remedy)
+                yield degraded(
+                    Rule.HOST_FEATURE_OFF, host.name, f"{host.name} has switched off {feature}: {why}", remedy
+                )
             for what, why in report.facts.unknown.items():
-                yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
+                yield unknown(Rule.HOST_UNKNOWN, host.name, f"{host.name}: {what} is unknown: {why}")
 
 
 def _withheld(snapshot: Snapshot) -> Iterator[Reason]:
@@ -61,7 +64,7 @@ def _withheld(snapshot: Snapshot) -> Iterator[Reason]:
             if withheld.is_paused:
                 remedy = _end_of_pause(snapshot, host)
             yield degraded(
-                "agent.withholds", host, f"the agent on {host} is not running {names}: {withheld.why}", remedy
+                Rule.AGENT_WITHHOLDS, host, f"the agent on {host} is not running {names}: {withheld.why}", remedy
             )
 
 
@@ -87,12 +90,12 @@ def _rejected_certificates(snapshot: Snapshot) -> Iterator[Reason]:
             f"{own} does not trust the CA of {first_few(others)}: it has missed a CA rotation, or was reverted to a "
             "snapshot from before one"
         )
-        yield degraded("host.certificate_rejected", own, message, Remedy(replace_ca_hint(own)))
+        yield degraded(Rule.HOST_CERTIFICATE_REJECTED, own, message, Remedy(replace_ca_hint(own)))
         return
     for name, contact in sorted(snapshot.contacts.items()):
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
-            yield degraded("host.certificate_rejected", name, message, Remedy(replace_ca_hint(name)))
+            yield degraded(Rule.HOST_CERTIFICATE_REJECTED, name, message, Remedy(replace_ca_hint(name)))
 
 
 def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
@@ -100,11 +103,11 @@ def _stray_machines(snapshot: Snapshot) -> Iterator[Reason]:
     for name, address in sorted(snapshot.second_cluster.items()):
         message = f"split brain: the removed host at {address}, formerly {name}, is serving a second cluster"
         hint = f"Power off {address} now, and run `ovenbird host reset` there before it is reused"
-        yield degraded("host.second_cluster", address, message, Remedy(hint))
+        yield degraded(Rule.HOST_SECOND_CLUSTER, address, message, Remedy(hint))
     for name in sorted(snapshot.duplicated):
         message = f"two machines are reporting as {name}: one is a copy of the other"
         hint = "Power off the copy; to keep it, give it another address and run `ovenbird host reset` on it"
-        yield degraded("host.duplicate", name, message, Remedy(hint))
+        yield degraded(Rule.HOST_DUPLICATE, name, message, Remedy(hint))
 
 
 def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
@@ -112,16 +115,16 @@ def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
     for name, task in facts.tasks.items():
         if task.error:
             message = f"task {name} of the agent on {host} keeps failing: {task.error}"
-            yield degraded("agent.task_failed", host, message, Remedy(hint))
+            yield degraded(Rule.AGENT_TASK_FAILED, host, message, Remedy(hint))
         else:
             message = f"task {name} of the agent on {host} is stuck waiting for {task.waits_for}"
-            yield degraded("agent.task_stuck", host, message, Remedy(hint))
+            yield degraded(Rule.AGENT_TASK_STUCK, host, message, Remedy(hint))
 
 
 def _version(host: str, facts: HostFacts) -> Iterator[Reason]:
     if is_too_old(facts.versions):
         message = f"{host} runs Ovenbird {facts.versions['ovenbird']}, which does not work beside this version"
-        yield degraded("host.too_old", host, message, Remedy(f"Upgrade {host} to Ovenbird {OLDEST_PEER} first"))
+        yield degraded(Rule.HOST_TOO_OLD, host, message, Remedy(f"Upgrade {host} to Ovenbird {OLDEST_PEER} first"))
 
 
 def _not_repaired(host: str, facts: HostFacts) -> Iterator[Reason]:
@@ -129,33 +132,33 @@ def _not_repaired(host: str, facts: HostFacts) -> Iterator[Reason]:
         if daemon.not_repaired:
             command = f"systemctl restart ovenbird-{name}"
             remedy = Remedy(f"On {host}, find the cause in the daemon's log, then run `{command}`", command, host)
-            yield degraded("agent.repair_withheld", host, f"{name} on {host} {daemon.not_repaired}", remedy)
+            yield degraded(Rule.AGENT_REPAIR_WITHHELD, host, f"{name} on {host} {daemon.not_repaired}", remedy)
 
 
 def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
     for what, finding in facts.switch.items():
         if finding.state is State.BAD and what == FLOWS:
             remedy = Remedy.run(host, "systemctl restart ovenbird-ovn-controller", "to reinstall the flows")
-            yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", remedy)
+            yield degraded(Rule.HOST_NO_FLOWS, host, f"{host}: {finding.evidence}", remedy)
         elif finding.state is State.BAD and what == DROPS:
             hint = "Run `ovenbird check` to find the cause; see `ovenbird docs networks#size-limits`"
-            yield degraded("host.switch_limit", host, f"{host}: {finding.evidence}", Remedy(hint))
+            yield degraded(Rule.HOST_SWITCH_LIMIT, host, f"{host}: {finding.evidence}", Remedy(hint))
         elif finding.state is State.BAD and what == TLS_KEYS:
             remedy = Remedy.run(host, "ovs-vsctl del-ssl", "and stop whatever sets these keys")
-            yield degraded("host.switch_setting", host, f"{host}: {finding.evidence}", remedy)
+            yield degraded(Rule.HOST_SWITCH_SETTING, host, f"{host}: {finding.evidence}", remedy)
         elif finding.state is State.BAD and what == OPENFLOW_VERSION:
             hint = f"On {host}, run `ovs-vsctl add Bridge BRIDGE protocols OpenFlow10`, and stop whatever removes it"
-            yield degraded("host.switch_setting", host, f"{host}: {finding.evidence}", Remedy(hint))
+            yield degraded(Rule.HOST_SWITCH_SETTING, host, f"{host}: {finding.evidence}", Remedy(hint))
         elif finding.state is State.BAD and what.startswith(MOVE):
             command = "rm /var/lib/ovenbird/*-given-up.json"
             remedy = Remedy(f"On {host}, correct the cause, then run `{command}` to retry", command, host)
-            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", remedy)
+            yield degraded(Rule.HOST_MOVE_GIVEN_UP, host, f"{host}: {finding.evidence}", remedy)
         elif finding.state is State.BAD:
             message = (
                 f"{host}: {what}: {finding.evidence}; its VLAN networks and distributed floating IPs are disconnected"
             )
             hint = f"On {host}, run `ip link`, then repair the link or correct the host's uplinks"
-            yield degraded("host.uplink", host, message, Remedy(hint))
+            yield degraded(Rule.HOST_UPLINK, host, message, Remedy(hint))
 
 
 def host_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:

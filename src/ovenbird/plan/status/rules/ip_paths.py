@@ -7,6 +7,7 @@ from ovenbird.model.reports.ip_paths import IpPath, describe_failure
 from ovenbird.plan.gateways.requirements import BY_IPV6, NEXT_HOP
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Note, Reason, Remedy, StatusFinding, degraded, warning
+from ovenbird.plan.status.rule import Rule
 
 _CHOOSE_MONITORS = "set `monitors` of the ExternalNetwork to addresses that reply to ping"
 
@@ -22,6 +23,11 @@ def ip_path_findings(snapshot: Snapshot, explained: Collection[str]) -> Iterator
         stopped = {gateway: one for gateway, one in results.items() if _has_stopped(one, results.values())}
         if stopped.keys() - reported - avoided:
             yield _unattributed_failure(name, stopped)
+
+
+def gateways_without_ip(snapshot: Snapshot) -> set[tuple[str, str]]:
+    """Return each gateway whose IP probes fail while those of another pass, with the name of the path."""
+    return {(gateway, name) for name, results in _silent_paths(snapshot) for gateway in _avoided(snapshot, results)}
 
 
 def ip_path_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
@@ -84,7 +90,7 @@ def _own_failure(name: str, gateway: str, result: IpPath) -> Reason:
         f"On {gateway}, look for forward chains in `nft list ruleset` and for errors in `ip -s link`, and check the "
         "filters of its switch ports. A router will try it again, so drain it until it is repaired"
     )
-    return degraded("gateway.no_forwarding", gateway, message, Remedy(hint))
+    return degraded(Rule.GATEWAY_NO_FORWARDING, gateway, message, Remedy(hint))
 
 
 def _unattributed_failure(name: str, stopped: Mapping[str, IpPath]) -> Reason:
@@ -95,4 +101,4 @@ def _unattributed_failure(name: str, stopped: Mapping[str, IpPath]) -> Reason:
     )
     drain = f" `ovenbird gateway drain {min(stopped)}` tries another gateway." if len(stopped) == 1 else ""
     hint = f"Check the upstream router, and the firewalls of the gateways.{drain} If traffic flows, {_CHOOSE_MONITORS}"
-    return degraded("network.no_reply", _network(name), message, Remedy(hint))
+    return degraded(Rule.NETWORK_NO_REPLY, _network(name), message, Remedy(hint))

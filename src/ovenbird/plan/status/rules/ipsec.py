@@ -18,6 +18,7 @@ from ovenbird.plan.ipsec.negotiation import NO_ANSWER, REJECTED
 from ovenbird.plan.ipsec.stages import OFFLOAD, OFFLOAD_HINT
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.tunnels import Pair, by_host
 
 _LOG = "run `journalctl -u ovenbird-charon`, and see `ovenbird docs OvenbirdNoTunnelKeys`"
@@ -51,7 +52,7 @@ def no_keys(host: str, peers: Sequence[str], why: str) -> Reason:
     """Return the reason for one host's tunnels without keys."""
     concerned = sorted((host, *peers)) if len(peers) == 1 else [host]
     message = f"{host} has no IPsec keys with {first_few(peers)}, so no traffic passes between them: {why}"
-    return degraded("tunnel.no_keys", "-".join(concerned), message, _remedy(" and ".join(concerned), why)).on(
+    return degraded(Rule.TUNNEL_NO_KEYS, "-".join(concerned), message, _remedy(" and ".join(concerned), why)).on(
         *concerned
     )
 
@@ -72,11 +73,11 @@ def ipsec_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for host, report in sorted(snapshot.reports.items()) if snapshot.ipsec is not IpsecStage.OFF else ():
         if report.facts.is_offloaded:
             message = f"the tunnels of {host} may carry plaintext: {OFFLOAD}"
-            yield degraded("host.ipsec_offload", host, message, Remedy(f"On {host}, {OFFLOAD_HINT}"))
+            yield degraded(Rule.HOST_IPSEC_OFFLOAD, host, message, Remedy(f"On {host}, {OFFLOAD_HINT}"))
     if snapshot.ipsec in (IpsecStage.KEYS, IpsecStage.SENDING) and not snapshot.is_switching_ipsec:
         message = f"the encryption of tunnels was left in the stage {snapshot.ipsec.value}, which accepts plaintext"
         remedy = Remedy("Run `ovenbird ipsec enable` or `ovenbird ipsec disable`")
-        yield degraded("host.ipsec_stage", snapshot.cluster, message, remedy)
+        yield degraded(Rule.HOST_IPSEC_STAGE, snapshot.cluster, message, remedy)
 
 
 def not_renewed(snapshot: Snapshot) -> dict[tuple[str, str], str]:
@@ -95,11 +96,11 @@ def _negotiation(snapshot: Snapshot) -> Iterator[Reason]:
     for host, report in sorted(reports.items()):
         if report.trouble:
             message = f"{host} cannot negotiate IPsec keys: {report.trouble}"
-            yield degraded("host.ipsec", host, message, _remedy(host, report.trouble))
+            yield degraded(Rule.HOST_IPSEC, host, message, _remedy(host, report.trouble))
         elif peers := [peer for peer in report.not_renewed if peer in reports and not reports[peer].trouble]:
             why = report.not_renewed[peers[0]]
             message = f"{host} cannot replace its IPsec keys with {first_few(peers)}, which expire within a day: {why}"
-            yield degraded("host.ipsec", host, message, _remedy(host, why)).explained_by(*peers)
+            yield degraded(Rule.HOST_IPSEC, host, message, _remedy(host, why)).explained_by(*peers)
 
 
 def _remedy(place: str, why: str) -> Remedy:

@@ -20,6 +20,7 @@ from ovenbird.model.reports.load_balancers import Listener, TargetView
 from ovenbird.plan.status.bfd_sessions import down_by_bfd
 from ovenbird.plan.status.observation import LoadBalancerView, Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, StatusFinding, degraded, unknown, warning
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.networks import without_management
 
 MAX_WARNINGS = 20
@@ -154,21 +155,21 @@ def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
         hosts = _hosts_of_lost_targets(snapshot, each)
         if dead := each.dead_listeners(by_cluster=True):
             message = f"{subject} has no live target for {first_few([one.socket for one in dead])} after losing {lost}"
-            yield degraded("load_balancer.no_target", subject, message, Remedy(hint)).explained_by(*hosts)
+            yield degraded(Rule.LOAD_BALANCER_NO_TARGET, subject, message, Remedy(hint)).explained_by(*hosts)
         elif lost:
             effect = "" if each.view.is_checked else "; it has no health check, so it still sends connections there"
             message = f"{subject} lost {lost}{effect}"
-            yield degraded("load_balancer.target_lost", subject, message, Remedy(hint)).explained_by(*hosts)
+            yield degraded(Rule.LOAD_BALANCER_TARGET_LOST, subject, message, Remedy(hint)).explained_by(*hosts)
         if network := each.view.unserved_network:
             message = (
                 f"the workloads of Network/{network} cannot reach {subject} in their VLAN with this version of OVN"
             )
             step = "Give the load balancer an address in a network of the same router that has no `physnet`"
-            yield degraded("load_balancer.in_vlan", subject, message, Remedy(step))
+            yield degraded(Rule.LOAD_BALANCER_IN_VLAN, subject, message, Remedy(step))
         if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
             message = f"{subject} sends connections to targets of unknown health: {overdue}"
             yield unknown(
-                "load_balancer.unknown", subject, message, Remedy(f"see ovn-controller.log on that host; {hint}")
+                Rule.LOAD_BALANCER_UNKNOWN, subject, message, Remedy(f"see ovn-controller.log on that host; {hint}")
             )
 
 

@@ -9,9 +9,10 @@ from ovenbird.plan.gateways.snapshot import answers_probes
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, reports_without_tunnels
 from ovenbird.plan.status.observation import Reach, Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.tunnels import tunnel_traffic
 
-MANAGEMENT, TUNNELS = "host.management_network", "host.tunnel_network"
+MANAGEMENT, TUNNELS = Rule.HOST_MANAGEMENT_NETWORK, Rule.HOST_TUNNEL_NETWORK
 
 
 def without_management(snapshot: Snapshot) -> list[str]:
@@ -52,7 +53,7 @@ def network_rules(snapshot: Snapshot) -> Iterator[Reason]:
                 )
                 show = "`ovs-appctl bond/show`" if state.bridge else "/proc/net/bonding"
                 hint = f"Check the cable, the switch port and LACP of each member that is down; see {show} on its host"
-                yield degraded("host.bond", name, message, Remedy(hint))
+                yield degraded(Rule.HOST_BOND, name, message, Remedy(hint))
 
 
 def _tunnel_network(snapshot: Snapshot) -> Iterator[Reason]:

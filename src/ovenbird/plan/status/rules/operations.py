@@ -9,6 +9,7 @@ from ovenbird.plan.operations.ca_rotation import ca_rotation, is_unfinished
 from ovenbird.plan.operations.conversion import TO_RESTORE, without_central_role
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, StatusFinding, degraded, warning
+from ovenbird.plan.status.rule import Rule
 
 
 def operation_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -16,7 +17,7 @@ def operation_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for operation, why in snapshot.stuck_operations:
         command = f"ovenbird operation abort {operation.id}"
         remedy = Remedy.ending_in("Remove the cause and it continues automatically, or run", command)
-        yield degraded("operation.stuck", operation.id, f"the {operation.title} is stuck: {why}", remedy)
+        yield degraded(Rule.OPERATION_STUCK, operation.id, f"the {operation.title} is stuck: {why}", remedy)
 
 
 def unfinished_warnings(

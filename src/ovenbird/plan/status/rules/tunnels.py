@@ -18,6 +18,7 @@ from ovenbird.plan.chassis.tunnels import FAILED_LOSSES, ROUND_S
 from ovenbird.plan.status.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded, unknown
+from ovenbird.plan.status.rule import Rule
 
 MAX_NAMED = 5
 
@@ -62,7 +63,7 @@ def tunnel_down(host: str, peers: Sequence[str], ipsec: IpsecStage = IpsecStage.
     message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: probes get no reply"
     place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and upstream of it"
     hint = f"allow {tunnel_traffic(ipsec)} in both directions: check the firewalls on {place} (`nft list ruleset`)"
-    return degraded("tunnel.down", _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
+    return degraded(Rule.TUNNEL_DOWN, _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
 
 
 def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int, ipsec: IpsecStage) -> Reason:
@@ -76,7 +77,7 @@ def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mt
         f"set MTU {needed} on every interface and switch port on the path; "
         f"test it on {host} with `ping -M do -s {needed - 28}` to {peers[0]}"
     )
-    return degraded("tunnel.mtu", _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
+    return degraded(Rule.TUNNEL_MTU, _subject(host, peers), message, Remedy(hint)).on(*_concerned(host, peers))
 
 
 def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int, ipsec: IpsecStage) -> Reason:
@@ -86,7 +87,7 @@ def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int, ipsec: 
     )
     command = shlex.join(["ip", "link", "set", report.interface, "mtu", str(mtu + ipsec.overhead_bytes)])
     remedy = Remedy.run(host, command, "and set the same MTU in its network configuration")
-    return degraded("tunnel.nic_mtu", host, message, remedy)
+    return degraded(Rule.TUNNEL_NIC_MTU, host, message, remedy)
 
 
 def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Iterator[Reason]:
@@ -95,7 +96,7 @@ def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Ite
         if one.name in reports and (why := reports[one.name].unmeasured) and not one.dead_daemons:
             hint = f"On {one.name}, run `ovs-vsctl show` and see ovs-vswitchd.log"
             yield unknown(
-                "tunnel.unknown", one.name, f"the tunnels of {one.name} are not being probed: {why}", Remedy(hint)
+                Rule.TUNNEL_UNKNOWN, one.name, f"the tunnels of {one.name} are not being probed: {why}", Remedy(hint)
             )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from ovenbird.model.problems import first_few
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import Reason, Remedy, degraded
+from ovenbird.plan.status.rule import Rule
 
 
 def vlan_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -25,4 +26,4 @@ def vlan_rules(snapshot: Snapshot) -> Iterator[Reason]:
             f"{vlans} passes no frames between {hosts_text}" if are_all else f"{vlans} does not reach {hosts_text}"
         )
         hint = f"Tag that VLAN on the switch ports of the uplinks of {hosts_text}, and between the switches"
-        yield degraded("host.vlan_missing", silent[0], message, Remedy(hint)).on(*silent)
+        yield degraded(Rule.HOST_VLAN_MISSING, silent[0], message, Remedy(hint)).on(*silent)

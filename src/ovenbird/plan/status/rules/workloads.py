@@ -18,6 +18,7 @@ from collections.abc import Iterator, Sequence
 from ovenbird.model.problems import first_few
 from ovenbird.plan.status.observation import Snapshot
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S, Reason, Remedy, StatusFinding, degraded, unknown, warning
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.workloads.inventory import Fault, GatewayPort, Workload, WorkloadInventory
 
 LIST_HINT = "run `ovenbird port list` to see the state of each workload"
@@ -35,7 +36,7 @@ def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
     if running.unreadable:
         if running.unreadable_s > UNKNOWN_GRACE_S:
             message = f"the workloads' port bindings are unknown: SB cannot be read ({running.unreadable})"
-            yield unknown("workload.unknown", "workloads", message)
+            yield unknown(Rule.WORKLOAD_UNKNOWN, "workloads", message)
         return
     yield from _faults(running)
     yield from _unclaimed(running)
@@ -65,7 +66,7 @@ def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
         if there:
             message = f"{' and '.join(there)} on {host} may have no network: {why}"
             remedy = Remedy(f"bring {host} back, or start them on another host")
-            yield degraded("workload.host_down", host, message, remedy).on(host)
+            yield degraded(Rule.WORKLOAD_HOST_DOWN, host, message, remedy).on(host)
 
 
 def _faults(running: WorkloadInventory) -> Iterator[Reason]:
@@ -77,7 +78,9 @@ def _faults(running: WorkloadInventory) -> Iterator[Reason]:
     for (fault, host), (first, *others) in alike.items():
         message = f"the workload on port {first.port} on {host} has no network: {first.detail}"
         message += f" (also affected: {first_few([each.port for each in others])})" if others else ""
-        yield degraded(f"workload.{fault.value}", first.port, message, Remedy(f"{first.hint}; {LIST_HINT}")).on(host)
+        yield degraded(Rule(f"workload.{fault.value}"), first.port, message, Remedy(f"{first.hint}; {LIST_HINT}")).on(
+            host
+        )
 
 
 def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Iterator[Reason]:
@@ -89,7 +92,7 @@ def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Ite
         places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
         message = f"guests on {places} claim Port/{port}, so its binding flaps between them"
         remedy = Remedy(f"stop all but one of the guests; {LIST_HINT}")
-        yield degraded("workload.contested", port, message, remedy).explained_by(*there)
+        yield degraded(Rule.WORKLOAD_CONTESTED, port, message, remedy).explained_by(*there)
 
 
 def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
@@ -97,7 +100,7 @@ def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
     if ports:
         message = f"no chassis has claimed the gateway port of these foreign routers: {_routers(ports)}"
         hint = "assign them a gateway that is up, in the system that created them"
-        yield degraded("foreign_router.no_gateway", ports[0].router, message, Remedy(hint))
+        yield degraded(Rule.FOREIGN_ROUTER_NO_GATEWAY, ports[0].router, message, Remedy(hint))
 
 
 def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
@@ -110,7 +113,7 @@ def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
         if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink to that network"):
             message = f"foreign routers {_routers(ports)} are active on {host}, which cannot reach {physnet}: {why}"
             hint = STUCK_HINT if ports[0].managed_as else MOVE_HINT
-            yield degraded("foreign_router.bad_gateway", host, message, Remedy(hint)).on(host)
+            yield degraded(Rule.FOREIGN_ROUTER_BAD_GATEWAY, host, message, Remedy(hint)).on(host)
 
 
 def _routers(ports: Sequence[GatewayPort]) -> str:

@@ -13,6 +13,7 @@ from ovenbird.plan.status.causes import NEEDS_DATABASES, explain
 from ovenbird.plan.status.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.status.reachability import REJECTED, cut_off_hosts, is_dead, is_reachable, unresponsive_hosts
 from ovenbird.plan.status.reason import TRAFFIC_CONTINUES, HealthStatus, Reason, Remedy, Repair
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.databases import RUNNING_STATES, is_overloaded
 from ovenbird.plan.status.rules.networks import MANAGEMENT, management_failure
 
@@ -22,25 +23,12 @@ MAX_SYMPTOMS = 20
 """Up to this many symptoms are listed for a cause."""
 _EFFECTS = ("router", "workload", "load_balancer", "foreign_router", "problem", "certificate", "client", "pacemaker")
 """Sections whose reasons describe the impact of a failure. The others are its symptoms."""
-_STEPS = {
-    "database": "Run `ovenbird db members` to see how many more members can fail",
-    "router": "Run `ovenbird gateway list` to see the state of each gateway",
-    "gateway": "Run `ovenbird gateway list` to see which health checks fail",
-    "certificate": "Run `ovenbird cert list` for details",
-    "bfd": "Run `ovenbird check` to look for misconfiguration between the hosts",
-    "problem": "Run `ovenbird describe {subject}` for details",
-    "controller": "On a central host, run `journalctl -u ovenbird` to find the cause",
-    "northd": "On the affected host, run `journalctl -u ovenbird` to find the cause",
-    "host": "On {subject}, run `journalctl -u ovenbird` to find the cause",
-    "chassis": "On {subject}, run `journalctl -u ovenbird` to find the cause",
-}
-"""Section -> the default step for a reason without a remedy."""
 _DATABASE_SECTIONS = ("database", "northd", "controller")
 """Sections whose reasons are mere consequences while a database has no quorum."""
-_NO_QUORUM = ("database.no_quorum", "database.cut_off")
-_NO_CONSEQUENCE = (REJECTED, "database.diverged", "database.outdated")
-_TWO_GATEWAYS = "address.duplicate_gateway"
-_WITHHOLDS = "agent.withholds"
+_NO_QUORUM = (Rule.DATABASE_NO_QUORUM, Rule.DATABASE_CUT_OFF)
+_NO_CONSEQUENCE = (REJECTED, Rule.DATABASE_DIVERGED, Rule.DATABASE_OUTDATED)
+_TWO_GATEWAYS = Rule.ADDRESS_DUPLICATE_GATEWAY
+_WITHHOLDS = Rule.AGENT_WITHHOLDS
 _LAST_OF_TWO = "one central host remains, and there is no standby to take over from it"
 _BLOCKED = ("changes are blocked; gateways still fail over by BFD", TRAFFIC_CONTINUES)
 
@@ -97,7 +85,7 @@ def _causes(snapshot: Snapshot, reasons: Sequence[Reason], addresses: Mapping[st
     if causes:
         hosts = {reason.subject: True for reason in left if reason.rule == REJECTED or is_dead(snapshot, reason)}
     explained, left = explain(left, {*hosts, *cut_off})
-    stalled = {cause.subject for cause in explained if cause.rule == "database.disk_stalled"}
+    stalled = {cause.subject for cause in explained if cause.rule == Rule.DATABASE_DISK_STALLED}
     for host, is_down in hosts.items():
         if host not in stalled:
             about, left = _split(left, _involves_any([host]))
@@ -105,7 +93,7 @@ def _causes(snapshot: Snapshot, reasons: Sequence[Reason], addresses: Mapping[st
     if any(reason.rule == MANAGEMENT and reason.subject in cut_off for reason in left):
         about, left = _split(left, _involves_any(cut_off))
         causes.append(_management_failure(snapshot, cut_off, about))
-    unrealised, left = _split(left, lambda reason: reason.rule == "problem")
+    unrealised, left = _split(left, lambda reason: reason.rule == Rule.PROBLEM)
     unreadable, left = _split(left, lambda reason: reason.is_unknown and reason.rule in NEEDS_DATABASES)
     causes = [*_grouped(explained), *causes, *_unrealised(unrealised), *_grouped({reason: [] for reason in left})]
     return _with_unreadable(causes, unreadable)
@@ -350,5 +338,4 @@ def _remedy(reason: Reason) -> Remedy:
     if reason.remedy:
         return reason.remedy
     kind, _, name = reason.subject.partition("/")
-    step = _STEPS.get(reason.section, "Run `ovenbird events --since 1h` to see what led to this")
-    return Remedy(step.format(subject=f"{kind.lower()} {name}" if name else kind))
+    return Remedy(Rule(reason.rule).remedy.format(subject=f"{kind.lower()} {name}" if name else kind))

@@ -16,25 +16,27 @@ from ovenbird.plan.status.bfd_sessions import reports_without_tunnels
 from ovenbird.plan.status.observation import RouterView, Snapshot
 from ovenbird.plan.status.reachability import cut_off_hosts, is_reachable, unresponsive_hosts
 from ovenbird.plan.status.reason import HealthStatus, Reason
+from ovenbird.plan.status.rule import Rule
 from ovenbird.plan.status.rules.gateways import is_gateway_healthy
 from ovenbird.plan.status.rules.load_balancers import LoadBalancerHealth, TargetState
 from ovenbird.plan.workloads.inventory import GatewayPort, State, Workload
 
 HEALTHY, WARNING, BAD, DRAINED, UNKNOWN = "well", "care", "bad", "drained", "unknown"
 WORST_FIRST = (BAD, WARNING, UNKNOWN, DRAINED, HEALTHY)
-_BAD_RULES = ("router.no_gateway", "load_balancer.no_target", "problem")
-_NO_GATEWAY = ("router.no_gateway", "router.unknown")
+_BAD_RULES = (Rule.ROUTER_NO_GATEWAY, Rule.ROUTER_NOT_FORWARDING, Rule.LOAD_BALANCER_NO_TARGET, Rule.PROBLEM)
+_NO_GATEWAY = (Rule.ROUTER_NO_GATEWAY, Rule.ROUTER_UNKNOWN)
 _CENTRAL_SECTIONS = ("database", "northd")
 """Sections whose subject is a service."""
 _NOT_FORWARDING = (*_CENTRAL_SECTIONS, "certificate", "client", "pacemaker", "workload", "foreign_router")
 """Sections that have no bearing on whether a host forwards packets."""
-_SHORT_NOTES = {
-    "router.last_gateway": "no standby",
-    "router.drained_standby": "no standby",
-    "router.moved": "not on its preferred gateway",
-    "router.no_gateway": "no gateway",
-    "router.unknown": "gateway unknown",
-    "problem": "cannot be realised",
+_SHORT_NOTES: dict[str, str] = {
+    Rule.ROUTER_LAST_GATEWAY: "no standby",
+    Rule.ROUTER_DRAINED_STANDBY: "no standby",
+    Rule.ROUTER_MOVED: "not on its preferred gateway",
+    Rule.ROUTER_NO_GATEWAY: "no gateway",
+    Rule.ROUTER_NOT_FORWARDING: "its gateway does not forward",
+    Rule.ROUTER_UNKNOWN: "gateway unknown",
+    Rule.PROBLEM: "cannot be realised",
 }
 """Short forms of messages."""
 
@@ -67,7 +69,7 @@ class Conditions:
         self.snapshot = snapshot
         self._live = gateway_liveness(snapshot)
         self._down = {host for host, is_down in unresponsive_hosts(snapshot, health.reasons).items() if is_down}
-        self._down |= {reason.subject for reason in health.reasons if reason.rule == "chassis.dead"}
+        self._down |= {reason.subject for reason in health.reasons if reason.rule == Rule.CHASSIS_DEAD}
         self.cut_off = frozenset(cut_off_hosts(health.reasons))
         """The hosts that have lost only the management network."""
         self._about = defaultdict[str, list[Reason]](list)
@@ -179,7 +181,8 @@ class Conditions:
 
     def forwarding(self, port: RouterView) -> Condition:
         """Return whether a router's gateway port passes traffic now."""
-        if reason := self.without_gateway(port):
+        cut_off = (one for one in self._about.get(port.name, ()) if one.rule == Rule.ROUTER_NOT_FORWARDING)
+        if reason := self.without_gateway(port) or next(cut_off, None):
             return _condition_of(reason)
         active = self.gateway(port.active or "", port)
         if active.state in (HEALTHY, DRAINED):
@@ -210,7 +213,7 @@ class Conditions:
 
     def _unlisted(self) -> Iterator[Condition]:
         if self.snapshot.routers is None:
-            yield Condition(UNKNOWN, _SHORT_NOTES["router.unknown"])
+            yield Condition(UNKNOWN, _SHORT_NOTES[Rule.ROUTER_UNKNOWN])
 
     def _behind_router(self, router: str) -> Iterator[Condition]:
         """Yield the conditions that a router passes on to the addresses behind it."""
@@ -260,7 +263,7 @@ class Conditions:
         return worst_of([*map(_condition_of, reasons), Condition() if there.state == DRAINED else there])
 
     @cached_property
-    def _workloads(self) -> dict[str, Workload]:
+    def workloads(self) -> dict[str, Workload]:
         """Workloads by port. If a port is on two hosts, the one that it is bound to."""
         bound = self.snapshot.running.bound
         found = {each.port: each for each in self.snapshot.running.workloads()}
@@ -270,7 +273,7 @@ class Conditions:
 
     def floating_ip(self, name: str, spec: FloatingIP, router: str) -> Condition:
         """Return whether a floating IP leads to a workload with network connectivity."""
-        if workload := self._workloads.get(spec.port):
+        if workload := self.workloads.get(spec.port):
             port = self.workload(workload)
         elif host := self.snapshot.running.bound.get(spec.port):
             port = self._workload_host(host)

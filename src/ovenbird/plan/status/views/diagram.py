@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.objects.kinds import ExternalNetwork, Network, Port
+from ovenbird.model.objects.kinds import ExternalNetwork, Key, Network, Port, Router
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.status.views.conditions import BAD, DRAINED, HEALTHY, WORST_FIRST, Conditions, worst_of
@@ -59,17 +59,27 @@ class Diagram:
 
     layers: tuple[Layer, ...]
     links: tuple[Link, ...]
+    around: str = ""
+    """The router or network to whose surroundings it is limited, if it is."""
 
 
-def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> Diagram:
-    """Return the network diagram."""
+def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView, around: Key | None = None) -> Diagram:
+    """Return the surroundings of a router or network, or all. If all is too much, return those of the worst router."""
+    routers = view.of_kind("Router")
+    if around is None and len(routers) > MAX_NODES:
+        around = Key("Router", min(routers, key=lambda name: (WORST_FIRST.index(conditions.router(name).state), name)))
+    near = _surroundings(around, view) if around else None
+
+    def layer(title: str, command: str, nodes: Iterable[Node]) -> Layer:
+        return _layer(title, command, (one for one in nodes if near is None or _is_near(one, near)))
+
     gateways = sorted((each for each in hosts if Role.GATEWAY in each.roles), key=lambda each: each.name)
     layers = (
-        _layer("External networks", "ovenbird get externalnetwork", _external_networks(conditions, gateways, view)),
-        _layer("Gateways", "ovenbird gateway list", _gateways(conditions, gateways)),
-        _layer("Routers", "ovenbird get router", _routers(conditions, view)),
-        _layer("Networks", "ovenbird get network", _networks(conditions, view)),
-        _layer("Workloads", "ovenbird port list", _workloads(conditions, view)),
+        layer("External networks", "ovenbird get externalnetwork", _external_networks(conditions, gateways, view)),
+        layer("Gateways", "ovenbird gateway list", _gateways(conditions, gateways)),
+        layer("Routers", "ovenbird get router", _routers(conditions, view)),
+        layer("Networks", "ovenbird get network", _networks(conditions, view)),
+        layer("Workloads", "ovenbird port list", _workloads(conditions, view)),
     )
     drawn = {node.id for layer in layers for node in layer.nodes}
     links = [
@@ -82,7 +92,22 @@ def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> 
         ),
         *(Link(f"gateway {one}", f"gateway {other}", "broken") for one, other in conditions.broken_tunnels()),
     ]
-    return Diagram(layers=layers, links=tuple(each for each in links if {each.one, each.other} <= drawn))
+    shown = tuple(each for each in links if {each.one, each.other} <= drawn)
+    return Diagram(layers=layers, links=shown, around=str(around or ""))
+
+
+def _surroundings(around: Key, view: InventoryView) -> set[str]:
+    """Return the IDs of a router with its networks, or of a network with its router, and of the external networks."""
+    network = view.spec(Network, around.name) if around.kind == "Network" else None
+    name = network.router if network else around.name
+    networks = [around.name] if network else [each.name for each in view.networks_of(around.name)]
+    externals = router.externals if (router := view.spec(Router, name)) else ()
+    return {f"router {name}", *(f"network {each}" for each in networks), *(f"outside {x.network}" for x in externals)}
+
+
+def _is_near(node: Node, near: set[str]) -> bool:
+    kind, name, *_ = node.id.split(" ")
+    return kind == "gateway" or node.id in near or (kind == "workloads" and f"network {name}" in near)
 
 
 def _layer(title: str, command: str, nodes: Iterable[Node]) -> Layer:

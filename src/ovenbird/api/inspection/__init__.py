@@ -1,0 +1,1 @@
+"""Looks at workloads: their traffic, their logged drops and their packets."""

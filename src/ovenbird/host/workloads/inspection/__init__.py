@@ -1,0 +1,1 @@
+"""What an operator can see of this host's workloads: counters, logged drops and packets."""
