@@ -43,6 +43,7 @@ _PORT, _OTHER, _FREE = port_name(0, 0), port_name(0, 1), port_name(0, 3)
 _STOCK_BACKUP = " && ".join(
     f"ovsdb-client backup unix:{Layout().database_run(each)}.sock {each.value} | gzip -1" for each in Database
 )
+_SET = f"-f {MANIFEST} --set site"
 _TAB = "_OVENBIRD_COMPLETE=bash_complete"
 _LISTS = "host list, gateway list, gateway history, port list, db members, db lost, backup list, operation list"
 _LISTS += ", upgrade plan, upgrade status, access list, client list, cert list, status, events, check, graph, metrics"
@@ -55,10 +56,8 @@ COMMANDS = (
     Command("get", "-o yaml"),
     Command("describe", "router r0"),
     *(Command(name, f"-f {MANIFEST}") for name in ("validate", "plan", "apply")),
-    Command("apply", f"-f {MANIFEST} --set site"),
-    Command(
-        "plan", f"-f {MANIFEST} --set site --prune", peer=f"ovenbird plan -f {MANIFEST} --set site", most_to_peer=1.5
-    ),
+    Command("apply", _SET),
+    *(Command("plan", f"{_SET} --prune", peer=f"ovenbird plan {_SET}", most_to_peer=1.5) for _ in range(3)),
     Command("apply", f"-f {MANIFEST} --take-over"),
     Command("delete", f"port {port_name(0, 4)} --dry-run"),
     Command("rollback", "1 --dry-run --force"),

@@ -206,6 +206,8 @@ def measure_commands(lab: Lab, site: Site, name: str, only: str) -> None:
                 results |= {"peer_ms": peer_ms, "ours_to_peer": round(took_ms / peer_ms, 2)}
                 goals.append(Goal("ours_to_peer", "<=", command.most_to_peer))
             measured.append(_Measured(results, period, goals))
+            if command.name == "apply":
+                _await_realised(lab)
 
 
 def main() -> None:

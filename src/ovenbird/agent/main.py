@@ -284,6 +284,7 @@ class Agent:
             service.follow_hosts(self._cluster)
             socket, layout = self._layout.api_socket, self._layout
             calls = await load_calls(service, layout, self._workload_interfaces)
+            from ovenbird.api.status.event_command import forward_events
             from ovenbird.operations.procedures import run_operations  # loaded with the API, in a thread
 
             async with asyncio.TaskGroup() as group:
@@ -292,6 +293,7 @@ class Agent:
                     supervise_task("remote-api", lambda: serve_network(service, self._host, layout, calls))
                 )
                 group.create_task(supervise_task("operations", lambda: run_operations(service, layout)))
+                group.create_task(supervise_task("event-command", lambda: forward_events(service, layout)))
 
     def _workload_interfaces(self) -> Mapping[str, str]:
         return self.chassis.ports.workloads() if self.chassis is not None else {}

@@ -82,6 +82,7 @@ from ovenbird.model.manifests.schema import json_schema
 from ovenbird.model.objects.kinds import KINDS, Key
 from ovenbird.operations.workload_guards import require_no_guest
 from ovenbird.plan.admission.hosts import HOST_KINDS
+from ovenbird.plan.admission.pool_usage import NETWORK_KINDS, pool_usage
 from ovenbird.plan.objects.gateway_ports import router_of
 from ovenbird.process.background import READING, lane_of_change
 
@@ -133,6 +134,9 @@ class Api:
         key = Key(_kind(request.path_params["kind"]), request.path_params["name"])
         await self._store.ready(READY_S)
         found = describe_object(self._service, key)
+        if key.kind in NETWORK_KINDS:
+            with self._store.state.snapshot() as frozen:
+                return {**found, "pool_usage": await READING.run(lambda: pool_usage(frozen.inventory, key))}
         return {**found, **(await where_bound(self._service, key.name))} if key.kind == "Port" else found
 
     async def foreign_object(self, request: Request) -> ForeignObject:

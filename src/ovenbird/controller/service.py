@@ -26,6 +26,7 @@ from ovenbird.controller.reconcile.hosts import RemovedHostCleanup, delete_used_
 from ovenbird.controller.reconcile.load_balancers import DeadTargets, Holders
 from ovenbird.controller.reconcile.membership import Installations
 from ovenbird.controller.reconcile.migration import Arrivals
+from ovenbird.controller.reconcile.quorum_outages import log_quorum_outages
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.state_events import StateEvents
@@ -219,6 +220,7 @@ class ControllerService:
             "arrivals": lambda: self.running.on_bindings(self.reconciler.recheck_migrations),
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,
+            "quorum-outages": lambda: log_quorum_outages(self.store),
         }
         self._tasks = [
             asyncio.create_task(keep_running(name, run, self.events), name=name) for name, run in runs.items()

@@ -18,6 +18,16 @@ class Layout:
         return self.root / "etc/ovenbird/cluster.yaml"
 
     @property
+    def event_command(self) -> Path:
+        """The operator's program that gets each event."""
+        return self.root / "etc/ovenbird/event-command"
+
+    @property
+    def event_output(self) -> Path:
+        """Its output, if its last run has failed."""
+        return self.state_dir / "event-command.out"
+
+    @property
     def backup_command(self) -> Path:
         """The operator's program that copies a backup to another site."""
         return self.root / "etc/ovenbird/backup-command"

@@ -150,3 +150,21 @@ def test_wait_for_healthy_times_out_with_the_last_status(tier: Central) -> None:
     assert nobody.status == 69
     wrong = ovenbird("wait", "--for", "healthy", "--revision", "1", server=tier.socket())
     assert (wrong.status, "--revision cannot be used" in wrong.err) == (2, True)
+
+
+def test_pool_usage_counts_the_gateway_and_ignores_addresses_outside_the_pool(api: Client) -> None:
+    text = """
+{kind: ExternalNetwork, name: out, spec: {physnet: ext, cidr: 172.16.0.0/24, pool: [172.16.0.10-172.16.0.19]}}
+---
+{kind: Router, name: inside, spec: {external: {network: out}}}
+---
+{kind: Router, name: beside, spec: {external: {network: out, address: 172.16.0.5}}}
+---
+{kind: Network, name: small, spec: {cidr: 10.0.0.0/29, router: inside}}
+---
+{kind: Port, name: one, spec: {network: small}}
+"""
+    api.post("/v1/apply", {"documents": [{"text": text}]})
+    assert api.get("/v1/objects/ExternalNetwork/out")["pool_usage"] == {"used": 1, "total": 10}
+    assert api.get("/v1/objects/Network/small")["pool_usage"] == {"used": 2, "total": 6}
+    assert 'ovenbird_addresses_used{network="small"} 2.0' in api.get("/metrics")["text"]

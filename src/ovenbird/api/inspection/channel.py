@@ -9,6 +9,7 @@ from uuid import uuid4
 
 from starlette.requests import Request
 
+from ovenbird import __version__
 from ovenbird.api.hosts.join_schemas import HostBody
 from ovenbird.api.http.connections import PEER, PEER_CERTIFICATE
 from ovenbird.api.http.replies import Empty
@@ -18,7 +19,9 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Refused
 from ovenbird.model.records.inspections import MAX_PART_BYTES, Inspection, InspectionRequest
 from ovenbird.model.records.marks import INSPECTION_MARK
+from ovenbird.model.versions import is_older
 
+SINCE = "0.3.0"
 START_S = 5.0
 """How long hosts may take to begin. They need a fraction of a second."""
 PART_S = 10.0
@@ -57,7 +60,7 @@ class Parts:
         try:
             return await asyncio.wait_for(self.queue.get(), timeout_s)
         except TimeoutError:
-            return InspectionPart(id="", is_last=True, trouble="it has stopped responding")
+            return InspectionPart(id="", is_last=True, trouble="it has stopped responding, or the output was not read")
 
 
 class Channel:
@@ -80,12 +83,18 @@ class Channel:
         key, by_host = uuid4().hex[:12], {host: Parts() for host in hosts}
         self._open[key] = by_host
         try:
-            await self._start(by_host, event_text or f"asked for the {what} of workloads", id=key, what=what, **fields)
+            if able := {host: parts for host, parts in by_host.items() if not self._is_too_old(host)}:
+                await self._start(able, event_text or f"asked for the {what} of workloads", id=key, what=what, **fields)
             yield by_host
         finally:
             del self._open[key]
             for parts in by_host.values():
                 parts.queue.shutdown(immediate=True)
+
+    def _is_too_old(self, host: str) -> bool:
+        node = self._service.store.state.nodes.get(host)
+        version = node.facts.versions.get("ovenbird", "") if node else ""
+        return is_older(version, __version__) and is_older(version, SINCE)
 
     async def _start(self, by_host: dict[str, Parts], event_text: str, **fields: Any) -> None:
         store, busy = self._service.store, "another inspection is being started"

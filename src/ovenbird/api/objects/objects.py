@@ -36,7 +36,6 @@ from ovenbird.model.objects.kinds import Declared, Key
 from ovenbird.model.redaction import without_passwords
 from ovenbird.model.reports.replication import PortReplication
 from ovenbird.plan.admission.hosts import HOST_KINDS
-from ovenbird.plan.admission.pool_usage import NETWORK_KINDS, pool_usage
 from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.objects.change import Change
 from ovenbird.plan.objects.gateway_ports import gateway_ports_of
@@ -155,8 +154,6 @@ def describe_object(service: ControllerService, key: Key) -> ObjectDetails:
         details |= port_json(service, key.name)
     elif key.kind == "LoadBalancer":
         details["targets"] = targets_json(service, key.name)
-    elif key.kind in NETWORK_KINDS:
-        details["pool_usage"] = inventory.memoized(pool_usage, key)
     return {
         **object_json(declared),
         "realised": _realised(service, declared),

@@ -116,6 +116,16 @@ class EventCalls:
         await self._await_state()
         return {"events": [event_json(each) for each in reversed(self.since(query.since_ms))]}
 
+    async def new_events(self) -> AsyncIterator[EventRecord]:
+        """Yield each event from now on. It ends if the caller falls `MAX_BACKLOG` events behind."""
+        reader = asyncio.Queue[EventRecord](MAX_BACKLOG)
+        self._readers.add(reader)
+        try:
+            while reader in self._readers:
+                yield await reader.get()
+        finally:
+            self._readers.discard(reader)
+
     def since(self, at_ms: int) -> list[EventRecord]:
         """Return the events since `at_ms`, oldest first."""
         return sorted((each for each in self._store.state.events if each.at_ms >= at_ms), key=lambda each: each.at_ms)

@@ -1,8 +1,10 @@
 // The pages other than the overview. Each has an address: #/search, #/events or #/KIND/NAME, with the state of its lists.
 
 const PAGE_SIZE = 50;
+/** Each measurement is a request to the port's host through the database. */
+const TRAFFIC_MS = 14000;
 const view = document.getElementById("view"), query = document.getElementById("query");
-let viewCount = 0, builtFor = null;
+let viewCount = 0, trafficDueMs = 0, builtFor = null;
 
 function route() {
   const [path, parameters] = location.hash.slice(2).split("?"), [kind, name = ""] = path.split("/");
@@ -54,7 +56,7 @@ function traffic({ports: [port], not_counted: missing}) {
 /** Create the sections of a page once, so that a refresh does not disturb typing. */
 function buildView({path, kind, about, given}) {
   if (builtFor === path) return;
-  builtFor = path;
+  [builtFor, trafficDueMs] = [path, 0];
   const filter = (name, parameter) => el("input", {type: "search", maxlength: 200, id: `filter ${parameter}`, placeholder: "Filter", "aria-label": `Filter ${name}`,
     value: given.get(parameter) ?? "", input: (event) => { history.replaceState(null, "", addressWith({[parameter]: event.target.value, offset: 0, older: 0})); refreshView(); }});
   const list = (name, id, parameter) => el("section", {"aria-label": name}, el("h2", {}, name, parameter && filter(name, parameter)), el("div", {id}));
@@ -80,7 +82,11 @@ async function refreshView() {
     const found = await load("thing", "v1/page/thing", {about}, thing);
     if (found) show("near", found.picture, (part) => (part ? picture(part) : []));
     if (found && !found.is_running) show("traffic", null, () => []);
-    else if (found && !document.hidden) await load("traffic", "v1/traffic", {port: found.name, duration_s: 1}, traffic);
+    else if (found && performance.now() > trafficDueMs) {
+      trafficDueMs = performance.now() + TRAFFIC_MS;
+      const counted = await ask(`v1/traffic?${new URLSearchParams({port: found.name, duration_s: 1})}`);
+      if (route().about === about) show("traffic", counted, traffic);
+    }
   };
   const results = await Promise.allSettled([details(),
     load("found", "v1/page/search", {about, q: given.get("q"), kind: given.get("kind"), offset: given.get("offset")}, foundList),

@@ -8,29 +8,26 @@ import json
 import logging
 import math
 import os
-import signal
-import stat
-import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
-from pathlib import Path
 
 from ovenbird.central.backups.backups import Backups, verify
-from ovenbird.model.errors import OvenbirdError, Refused
+from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.reports.facts import BackupReport
 from ovenbird.model.reports.sections import HostFinding
 from ovenbird.model.untrusted_json import read_object
 from ovenbird.plan.backups.retention import latest_time_s
-from ovenbird.process.atomic_file import PRIVATE, read_or_empty, write_atomically
+from ovenbird.process.atomic_file import read_or_empty, write_atomically
+from ovenbird.process.operator_program import run_program, trusted_program
 
 EXPORTED, EXPORT_FAILED = "backup.exported", "backup.export_failed"
 POLL_S, RETRY_S, TIMEOUT_S, OLD_S = 5.0, 120.0, 1800.0, 3 * 3600
-OUTPUT_BYTES, ANY_SIZE_MIB = 1 << 16, 1 << 20
+ANY_SIZE_MIB = 1 << 20
 
 _log = logging.getLogger(__name__)
 
@@ -91,10 +88,10 @@ async def export_pending(backups: Backups, layout: Layout, timeout_s: float = TI
         pending = latest_time_s(reversed([made_s for made_s in unsent if made_s not in damaged]), time.time())
         now, is_over = replace(before, error="; ".join(damaged.values())), pending is None
         try:
-            command = _trusted(layout)
+            command = trusted_program(layout.backup_command, layout.root)
             if pending is not None:
                 await verify(file := files[pending], limit_mib=ANY_SIZE_MIB)
-                await _run(command, file, layout.backup_output, timeout_s)
+                await run_program([command, file], layout.backup_output, timeout_s)
                 _log.info(EXPORTED, extra={"file": str(file)})
                 now = replace(now, made_s=tuple(made_s for made_s in files if made_s in (*before.made_s, pending)))
         except OvenbirdError as error:
@@ -107,49 +104,3 @@ async def export_pending(backups: Backups, layout: Layout, timeout_s: float = TI
             write_atomically(layout.backup_exports, json.dumps(to_json(now)))
         if is_over:
             return
-
-
-def _trusted(layout: Layout) -> Path:
-    """Return the program. Raises Refused if another user could change it, or `OSError`."""
-    program = layout.backup_command.resolve(strict=True)
-    for path in (program, *program.parents, *layout.backup_command.parents):
-        found = path.stat()
-        if path not in layout.root.parents and (found.st_uid or found.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
-            raise Refused(f"{path} must belong to root, and be writable by nobody else", code="unsafe_command")
-    if not os.access(program, os.X_OK):
-        raise Refused(f"{program} is not executable", code="unsafe_command")
-    with program.open("rb") as content:
-        if not (line := content.readline(256)).startswith((b"#!", b"\x7fELF")) or line.endswith(b"\r\n"):
-            raise Refused(
-                f"{program} must begin with a line such as #!/bin/sh, and have Unix line ends", code="unsafe_command"
-            )
-    return program
-
-
-async def _run(command: Path, file: Path, last_output: Path, timeout_s: float) -> None:
-    """Run the command, and leave none of its processes behind."""
-    environment = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
-    with tempfile.TemporaryFile() as output:
-        process = await asyncio.create_subprocess_exec(
-            command,
-            file,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            env=environment,
-            start_new_session=True,
-        )
-        try:
-            async with asyncio.timeout(timeout_s):
-                end = f"exited with status {status}" if (status := await process.wait()) else ""
-        except TimeoutError:
-            end = f"did not finish within {timeout_s:g} s"
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-        if end:
-            output.seek(max(0, output.seek(0, os.SEEK_END) - OUTPUT_BYTES))
-            write_atomically(last_output, output.read().decode(errors="replace"), mode=PRIVATE)
-            raise OvenbirdError(f"{command} {end}")
-    last_output.unlink(missing_ok=True)

@@ -235,7 +235,7 @@ def _role_change_cause(
     """Return why a role has moved, as far as the reports show; None while waiting for more evidence."""
     name = before.host
     if name == holder.host:
-        return "it briefly lost the role, or was restarted"
+        return "it had lost the role, or was restarted"
     host = hosts.get(name)
     if host is None:
         return f"{name} was removed from the cluster"

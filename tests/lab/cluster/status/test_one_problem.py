@@ -8,14 +8,14 @@ import time
 from dataclasses import dataclass, field
 
 import pytest
-from tests.lab.cluster.site import FULL, OUTSIDE, Site, ping
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.status.reason import UNKNOWN_GRACE_S
 from ovenbird_lab.drill.run.fault import make_fault
-from ovenbird_lab.lab.faults import KINDS
+from ovenbird_lab.lab.faults import KINDS, heal
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600), pytest.mark.topology(FULL)]
 SETTLED_S = UNKNOWN_GRACE_S + 7
@@ -127,7 +127,7 @@ def test_tolerated_fault_is_at_most_one_problem(breakable: Site, case: Case) -> 
         run_repair(breakable, problem)
 
 
-GATEWAYS = "g1", "g2"
+GATEWAYS, COMMAND = ("g1", "g2"), "/etc/ovenbird/event-command"
 ALL_LOST, NO_CHANGES = "all external traffic through the gateways is lost", "changes are blocked, at least on c1"
 
 
@@ -154,3 +154,35 @@ def test_impact_of_a_fault_on_all_hosts_of_a_role_agrees_with_packets(breakable:
 
     eventually_sync(has_impact, within_s=45, every_s=1)
     assert ping(breakable.workload("vm1"), OUTSIDE) == ("lost" not in impact)
+
+
+def test_loss_of_the_quorum_is_logged_afterwards_and_reaches_the_event_command(breakable: Site) -> None:
+    began_s, script = time.monotonic(), "printf '#!/bin/sh\\ncat >> /tmp/events\\n' > $0; chmod 700 $0"
+    for host in CENTRALS:
+        breakable.lab.node(host).run(["sh", "-ec", script, COMMAND], timeout_s=10).checked(subject=host)
+    try:
+        for host in ("c2", "c3"):
+            Case("power-off", host).inject(breakable)
+        eventually_sync(lambda: time.monotonic() - began_s > 45, within_s=60, every_s=1)
+        heal(breakable.lab)
+        breakable.lab.up()
+
+        def logged() -> list[str]:
+            events = breakable.api.get("/v1/events")["events"]
+            texts = [one["text"] for one in events if one["kind"] in ("database.quorum_back", "host.back")][:3]
+            assert sorted(text.split()[0] for text in texts) == ["c2", "c3", "the"]
+            return texts
+
+        assert all(re.search(r"after (1 min |[3-5]\d s)", text) for text in eventually_sync(logged, within_s=60))
+        breakable.settled()
+        breakable.apply("{kind: SecurityGroup, name: told}")
+        breakable.delete(("SecurityGroup", "told"))
+
+        def given() -> str:
+            return "".join(shell(breakable.lab.node(host), "cat /tmp/events || true") for host in CENTRALS)
+
+        eventually_sync(lambda: "deleted SecurityGroup/told" in given(), within_s=20)
+        assert given().count('"text": "created SecurityGroup/told"') == given().count("database.quorum_back") == 1
+    finally:
+        for host in CENTRALS:
+            breakable.lab.node(host).run(["rm", "-f", COMMAND], timeout_s=10)

@@ -16,6 +16,8 @@ def why_not_forwarding(snapshot: Snapshot, router: RouterView, without_ip: Colle
     if not router.active or (report := snapshot.reports.get(router.active)) is None:
         return ""
     fitness = report.facts.fitness
+    if any(path.is_working for hop in router.next_hops if (path := fitness.ip_paths.get(hop))):
+        return ""  # such as a next hop that forwards, but ignores ARP probes
     failed = {
         what: found.evidence
         for what, found in (*fitness.host.items(), *fitness.physnets.get(router.physnet, {}).items())

@@ -26,8 +26,13 @@ def ip_path_findings(snapshot: Snapshot, explained: Collection[str]) -> Iterator
 
 
 def gateways_without_ip(snapshot: Snapshot) -> set[tuple[str, str]]:
-    """Return each gateway whose IP probes fail while those of another pass, with the name of the path."""
-    return {(gateway, name) for name, results in _silent_paths(snapshot) for gateway in _avoided(snapshot, results)}
+    """Return each gateway that receives no IP packets while another does, with the name of the path."""
+    return {
+        (gateway, name)
+        for name, results in _silent_paths(snapshot)
+        for gateway in _avoided(snapshot, results)
+        if results[gateway].is_blocked
+    }
 
 
 def ip_path_warnings(snapshot: Snapshot) -> Iterator[StatusFinding]:
