@@ -35,7 +35,7 @@ from typing import Any, Protocol
 
 from bench.line import Goal, print_line
 from bench.other_clients import BareClient, StockClient
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.client.client import Client
@@ -65,7 +65,7 @@ class ApiWriter:
 
     numbers = count(1)
 
-    def __init__(self, site: Site, host: str) -> None:
+    def __init__(self, site: CentralHosts, host: str) -> None:
         self._api = client(site, host)
         self._agent = site.agent_pid(host)
         self.acknowledged_s: list[float] = []
@@ -146,7 +146,7 @@ def longest_gap_ms(at_s: list[float]) -> float:
     return 1000 * max(after - before for before, after in pairwise(at_s))
 
 
-def leader(site: Site) -> str:
+def leader(site: CentralHosts) -> str:
     """Wait until all members of all databases are serving, and return the leader of the Ovenbird database."""
 
     async def found() -> str:
@@ -157,7 +157,7 @@ def leader(site: Site) -> str:
     return eventually_sync(lambda: asyncio.run(found()), within_s=READY_S)
 
 
-def trigger_event(event: str, site: Site, host: str) -> None:
+def trigger_event(event: str, site: CentralHosts, host: str) -> None:
     """Kill the leader's server or run a planned operation on its host, and return when the event is over."""
     if event in ("nothing", "kill"):
         if event == "kill":
@@ -171,11 +171,11 @@ def trigger_event(event: str, site: Site, host: str) -> None:
         client(site, *HOSTS).post(f"/v1/hosts/{order}", {"host": host, "dry_run": False}, timeout_s=200)
 
 
-def client(site: Site, *hosts: str) -> Client:
+def client(site: CentralHosts, *hosts: str) -> Client:
     return Client([site.layout(host).api_socket for host in hosts])
 
 
-def measure(site: Site, event: str) -> tuple[dict[str, float], int]:
+def measure(site: CentralHosts, event: str) -> tuple[dict[str, float], int]:
     """Return the longest gap of each measured client in milliseconds, and the number of writes that Ovenbird lost."""
     sockets = [Path(f"{site.layout(each).database_run(Database.OVENBIRD)}.sock") for each in HOSTS]
     ours = ApiWriter(site, random.choice(HOSTS))
@@ -217,7 +217,7 @@ def api_responds(api: Client) -> bool:
     return False
 
 
-def start(site: Site) -> None:
+def start(site: CentralHosts) -> None:
     """Start all hosts and declare the network that the ports belong to."""
     site.start()
     leader(site)
@@ -247,7 +247,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=10)
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="changes-") as root:
-        site = Site(Path(root), cluster_of(len(HOSTS)))
+        site = CentralHosts(Path(root), cluster_of(len(HOSTS)))
         try:
             start(site)
             for event in args.events:

@@ -28,7 +28,7 @@ from pathlib import Path
 
 from bench.changes_go_on import HOSTS, READY_S, ApiWriter, exit_on_sigterm, longest_gap_ms, start, writing
 from bench.line import Goal, print_line
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.central.raft.removal import MEMBER_REMOVED
@@ -42,7 +42,7 @@ GOAL_TIMES = 2.0
 LOST = "c3"
 
 
-async def fill(site: Site, ports: int) -> None:
+async def fill(site: CentralHosts, ports: int) -> None:
     """Insert ports that Ovenbird does not manage into NB, one switch per transaction."""
     remotes = [f"unix:{site.layout(host).database_run(Database.NB)}.sock" for host in HOSTS]
     async with Client(Database.NB.value, remotes, probe_interval_ms=0) as nb:
@@ -55,14 +55,14 @@ async def fill(site: Site, ports: int) -> None:
             await nb.transact(txn, timeout_s=READY_S)
 
 
-def run_on_site(site: Site, *words: str) -> float:
+def run_on_site(site: CentralHosts, *words: str) -> float:
     """Run a command on the site and return its duration in seconds."""
     began_s = time.monotonic()
     subprocess.run(site.enter(*words), check=True, timeout=SETTLED_S, stdout=subprocess.DEVNULL)
     return time.monotonic() - began_s
 
 
-def join_manually(site: Site, directory: Path) -> float:
+def join_manually(site: CentralHosts, directory: Path) -> float:
     """Add members as an administrator would, remove them again, and return the seconds that they took to join."""
     there, here = site.cluster.hosts[0], Host(name="by-hand", address="127.8.0.9", roles=frozenset({Role.CENTRAL}))
     controls = {database: str(directory / f"by-hand-{database.short}.ctl") for database in Database}
@@ -89,13 +89,13 @@ def join_manually(site: Site, directory: Path) -> float:
     return took_s
 
 
-def is_serving(site: Site, control: str, database: Database) -> bool:
+def is_serving(site: CentralHosts, control: str, database: Database) -> bool:
     """Return whether a server reports that it is serving, by the same check as for the hosts' own members."""
     asked = site.enter("ovs-appctl", "-T", "2", "-t", control, "cluster/status", database.value)
     return parse_raft_status(subprocess.run(asked, capture_output=True, text=True, check=False).stdout).is_serving
 
 
-def destroy_host_disk(site: Site, host: str) -> None:
+def destroy_host_disk(site: CentralHosts, host: str) -> None:
     """Kill all processes of a host and delete its database files."""
     os.kill(site.agent_pid(host), signal.SIGKILL)
     site.agents.pop(host).wait(READY_S)
@@ -105,7 +105,7 @@ def destroy_host_disk(site: Site, host: str) -> None:
         site.layout(host).database_file(database).unlink()
 
 
-def measure_replacement(site: Site) -> tuple[float, float]:
+def measure_replacement(site: CentralHosts) -> tuple[float, float]:
     """Destroy a host's disk and restart it; return the time to rejoin and the time to remove its old members."""
     destroy_host_disk(site, LOST)
     began_s, began_at = time.monotonic(), datetime.now(UTC)
@@ -123,7 +123,7 @@ def main() -> None:
     parser.add_argument("--ports", type=int, default=60_000)
     ports = parser.parse_args().ports
     with tempfile.TemporaryDirectory(prefix="replaced-") as root:
-        site = Site(Path(root), cluster_of(len(HOSTS)))
+        site = CentralHosts(Path(root), cluster_of(len(HOSTS)))
         nb = f"unix:{site.layout(HOSTS[0]).database_run(Database.NB)}.sock"
         try:
             start(site)

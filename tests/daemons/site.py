@@ -29,7 +29,7 @@ def cluster_of(size: int) -> Cluster:
     return Cluster(name="site", hosts=tuple(hosts))
 
 
-class Site:
+class CentralHosts:
     """Central hosts c1, c2, ... under one directory. `power_cut` kills all processes and keeps the files."""
 
     def __init__(self, directory: Path, cluster: Cluster, *, permitted: tuple[str, ...] = ("c1",)) -> None:

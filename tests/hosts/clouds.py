@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.hosts import hand_built
 from tests.hosts.incus import form_cluster, incus, restart_incus
-from tests.hosts.manual import Site
+from tests.hosts.manual import ManualMachines
 from tests.hosts.neutron import Neutron, boot_server
 
 DATABASES, CHASSIS = ("h1",), ("h2", "h3")
@@ -49,7 +49,7 @@ class Cloud(ABC):
     bridge: str
     """The provider bridge."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ManualMachines) -> None:
         self.site = site
 
     def install(self) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.cache import CHECKOUT
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine
-from tests.hosts.manual import CENTRAL, INSTALL, Site
+from tests.hosts.manual import CENTRAL, INSTALL, ManualMachines
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -39,9 +39,9 @@ _IN_A_CONTAINER = {
 
 
 @contextmanager
-def shop(engine: str, package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+def shop(engine: str, package: Path, disks: Path, wires: Wires) -> Iterator[ManualMachines]:
     """Provide the cluster of the tutorial, with the images and the declared objects of the example."""
-    site = Site(package, disks / engine, wires)
+    site = ManualMachines(package, disks / engine, wires)
     try:
         masked = () if engine == "docker" else ("docker", "containerd")
         site.boot_new(*CENTRAL, root=root_with_all("trixie", *PACKAGES), masked=masked, runs_containers=True)

@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from tests.hosts.images import root_with_all
-from tests.hosts.manual import CENTRAL, NUMBERS, Site
+from tests.hosts.manual import CENTRAL, NUMBERS, ManualMachines
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -45,7 +45,7 @@ def root() -> Path:
     return root_with_all(RELEASE, *_PACKAGES)
 
 
-def create_cluster(site: Site) -> None:
+def create_cluster(site: ManualMachines) -> None:
     """Make h1 a central host, and h2 and h3 the only chassis."""
     site.boot_new(*CENTRAL, root=root(), masked=MASKED)
     site.install(*CENTRAL)
@@ -56,19 +56,19 @@ def create_cluster(site: Site) -> None:
     site.await_verdict("healthy")
 
 
-def apply(site: Site, text: str) -> None:
+def apply(site: ManualMachines, text: str) -> None:
     """Apply documents."""
     site["h1"].do("sh", "-c", 'echo "$1" | ovenbird apply -f -', "sh", text, timeout_s=180)
 
 
-def manage_routers(site: Site) -> None:
+def manage_routers(site: ManualMachines) -> None:
     """Follow the manual, and declare a router with a workload on h3 to compare with."""
     site.follow("how-to/foreign-routers.md", "Steps")
     apply(site, _DECLARED)
     site["h1"].do("ovenbird", "port", "attach", "vm1", "--node", "h3", "--wait", timeout_s=120)
 
 
-def make_h1_a_chassis(site: Site) -> None:
+def make_h1_a_chassis(site: ManualMachines) -> None:
     """Add a third chassis. A gateway keeps a router when its peer stops if that router has a workload here."""
     spec = {"address": site["h1"].address, "roles": ["central", "compute"], "uplinks": {"UPLINK": "eth1"}}
     apply(site, json.dumps({"kind": "Host", "name": "h1", "spec": spec}))
@@ -78,13 +78,13 @@ def make_h1_a_chassis(site: Site) -> None:
     site["h1"].do("ovenbird", "port", "attach", "vm2", "--node", "h1", "--wait", timeout_s=120)
 
 
-def active_gateways(site: Site) -> dict[str, str]:
+def active_gateways(site: ManualMachines) -> dict[str, str]:
     """Return the active gateway of each router; {} if that is unknown."""
     answer = json.loads(site["h1"].run("ovenbird", "gateway", "list", "-o", "json").stdout or "{}")
     return {one["name"]: one["active"] for one in answer.get("routers", ())}
 
 
-def await_active(site: Site, host: str, *, within_s: float = 60) -> None:
+def await_active(site: ManualMachines, host: str, *, within_s: float = 60) -> None:
     """Wait until the declared and the foreign routers are active on a host."""
 
     def are_there() -> bool:
@@ -96,7 +96,7 @@ def await_active(site: Site, host: str, *, within_s: float = 60) -> None:
     eventually_sync(are_there, within_s=within_s, every_s=1)
 
 
-def move_all(site: Site, host: str) -> None:
+def move_all(site: ManualMachines, host: str) -> None:
     """Make a host the preferred and active gateway of all routers."""
     site.await_verdict("healthy")
     for router in active_gateways(site):
@@ -154,7 +154,7 @@ def pinging(wires: Wires, event: str, *addresses: str) -> Iterator[list[Pings]]:
     print(f"{event}: {'; '.join(results)}")  # noqa: T201 - `pytest -rP` shows it
 
 
-def lose_power(site: Site, wires: Wires, theirs: str) -> None:
+def lose_power(site: ManualMachines, wires: Wires, theirs: str) -> None:
     """Cut the power of the active gateway, and let it return."""
     move_all(site, "h2")
     with pinging(wires, "power loss", OURS, theirs) as (declared, foreign):
@@ -164,14 +164,14 @@ def lose_power(site: Site, wires: Wires, theirs: str) -> None:
     assert foreign.outage_s <= MAX_RATIO * declared.outage_s + MAX_LOST * INTERVAL_S
 
 
-def _return(site: Site, wires: Wires, theirs: str) -> None:
+def _return(site: ManualMachines, wires: Wires, theirs: str) -> None:
     with pinging(wires, "return", OURS, theirs) as (_, returning):
         site["h2"].boot()
         await_active(site, "h2", within_s=180)
     assert returning.lost <= MAX_LOST
 
 
-def cut_uplink(site: Site, wires: Wires, theirs: str) -> None:
+def cut_uplink(site: ManualMachines, wires: Wires, theirs: str) -> None:
     """Disconnect the uplink of the active gateway."""
     move_all(site, "h2")
     try:
@@ -184,7 +184,7 @@ def cut_uplink(site: Site, wires: Wires, theirs: str) -> None:
 
 
 @contextmanager
-def drained(site: Site, wires: Wires, theirs: str) -> Iterator[None]:
+def drained(site: ManualMachines, wires: Wires, theirs: str) -> Iterator[None]:
     """Keep the active gateway drained during the block, which must not bring the routers back."""
     move_all(site, "h2")
     with pinging(wires, "drain", OURS, theirs) as (_, foreign):
@@ -200,7 +200,7 @@ def drained(site: Site, wires: Wires, theirs: str) -> Iterator[None]:
     assert foreign.lost <= MAX_LOST
 
 
-def reboot(site: Site, wires: Wires, theirs: str) -> None:
+def reboot(site: ManualMachines, wires: Wires, theirs: str) -> None:
     """Reboot the active gateway, and wait until the routers have returned to it."""
     move_all(site, "h2")
     with pinging(wires, "shutdown", OURS, theirs) as (_, leaving):

@@ -1,7 +1,7 @@
 """An OVN that is built by hand from Debian's packages on h1 to h3. h2 and h3 are its gateways."""
 
 from tests.hosts.images import root_with_all
-from tests.hosts.manual import CENTRAL, Site
+from tests.hosts.manual import CENTRAL, ManualMachines
 from tests.waiting import eventually_sync
 
 FLOATING = "172.16.0.31"
@@ -77,19 +77,19 @@ def keys_of(host: str) -> tuple[str, str, str]:
     return f"{PKI}/{host}-key.pem", f"{PKI}/{host}.pem", f"{PKI}/ca.pem"
 
 
-def issue_certificate(site: Site, host: str) -> None:
+def issue_certificate(site: ManualMachines, host: str) -> None:
     """Give a machine its keys from the CA on h1."""
     site["h1"].do("sh", "-ec", _CERTIFICATE, "sh", PKI, host)
     if host != "h1":
         site.copy("h1", host, *keys_of(host))
 
 
-def remotes(site: Site, databases: tuple[str, ...], database: str, *, has_tls: bool = False) -> str:
+def remotes(site: ManualMachines, databases: tuple[str, ...], database: str, *, has_tls: bool = False) -> str:
     """Return the connection string of "nb" or "sb"."""
     return ",".join(f"{'ssl' if has_tls else 'tcp'}:{site[name].address}:{_PORTS[database]}" for name in databases)
 
 
-def _server_options(site: Site, databases: tuple[str, ...], host: str, *, has_tls: bool) -> str:
+def _server_options(site: ManualMachines, databases: tuple[str, ...], host: str, *, has_tls: bool) -> str:
     """Return the options of ovn-ctl(8) for a host; "" if it has no databases."""
     own, options = site[host].address, []
     for name in _PORTS:
@@ -106,7 +106,9 @@ def _server_options(site: Site, databases: tuple[str, ...], host: str, *, has_tl
     return " ".join(options) if host in databases else ""
 
 
-def start_ovn(site: Site, databases: tuple[str, ...], chassis: tuple[str, ...], *, has_tls: bool = False) -> None:
+def start_ovn(
+    site: ManualMachines, databases: tuple[str, ...], chassis: tuple[str, ...], *, has_tls: bool = False
+) -> None:
     """Start an OVN without networks or provider bridges on running machines. `databases` are the hosts of NB and SB."""
     first = site["h1"]
     if has_tls:
@@ -132,7 +134,7 @@ def start_ovn(site: Site, databases: tuple[str, ...], chassis: tuple[str, ...], 
         site[name].do("sh", "-ec", _CHASSIS, "sh", site[name].address, southbound, chassis_name(name))
 
 
-def build_by_hand(site: Site, databases: tuple[str, ...], *, has_tls: bool = False) -> None:
+def build_by_hand(site: ManualMachines, databases: tuple[str, ...], *, has_tls: bool = False) -> None:
     """Boot the machines and start an OVN with one router, whose workload on h1 answers at `FLOATING`."""
     site.boot_new(*CENTRAL, root=root_with_all("trixie"))
     start_ovn(site, databases, CENTRAL, has_tls=has_tls)
@@ -141,7 +143,7 @@ def build_by_hand(site: Site, databases: tuple[str, ...], *, has_tls: bool = Fal
     site["h1"].do("sh", "-ec", _NETWORK, "sh", chassis_name("h2"), chassis_name("h3"))
 
 
-def build_on_two_networks(site: Site) -> None:
+def build_on_two_networks(site: ManualMachines) -> None:
     """Start the same router on machines that have the bond and the tunnel network of the production layout."""
     start_ovn(site, ("h1",), ())
     for name in CENTRAL:

@@ -1,6 +1,6 @@
 """Debian's Incus on h2 and h3, with a tiny image."""
 
-from tests.hosts.manual import Site
+from tests.hosts.manual import ManualMachines
 
 _IMAGE = r"""
 set -e
@@ -27,12 +27,12 @@ incus image import ../image.tgz --alias small
 """
 
 
-def incus(site: Site, command: str, host: str = "h3") -> str:
+def incus(site: ManualMachines, command: str, host: str = "h3") -> str:
     """Run a command of incus(1) that must succeed."""
     return site[host].do("sh", "-c", f"incus --quiet {command} < /dev/null", timeout_s=180)
 
 
-def form_cluster(site: Site) -> None:
+def form_cluster(site: ManualMachines) -> None:
     """Make h2 and h3 an Incus cluster."""
     site["h3"].do("sh", "-c", _IMAGE, timeout_s=180)
     incus(site, f"config set core.https_address={site['h3'].address}:8443")
@@ -42,7 +42,7 @@ def form_cluster(site: Site) -> None:
     site["h2"].do("sh", "-c", 'echo "$1" | incus admin init --preseed', "sh", preseed, timeout_s=180)
 
 
-def restart_incus(site: Site, host: str) -> None:
+def restart_incus(site: ManualMachines, host: str) -> None:
     """Restart the daemon of a member. Its instances keep running."""
     site[host].do("systemctl", "restart", "incus.service", timeout_s=300)
     site[host].do("incus", "admin", "waitready", "--timeout=120", timeout_s=180)

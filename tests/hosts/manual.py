@@ -64,7 +64,7 @@ def commands(page: str, heading: str) -> list[Command]:
     return found
 
 
-class Site:
+class ManualMachines:
     """The machines of the manual's examples."""
 
     def __init__(self, package: Path, disks: Path, wires: Wires) -> None:
@@ -173,9 +173,9 @@ class Site:
 
 
 @contextmanager
-def tutorial_site(package: Path, root: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+def tutorial_site(package: Path, root: Path, disks: Path, wires: Wires) -> Iterator[ManualMachines]:
     """Boot the three machines of the installation tutorial, on which the package is not installed yet."""
-    site = Site(package, disks / "tutorial", wires)
+    site = ManualMachines(package, disks / "tutorial", wires)
     try:
         site.boot_new(*CENTRAL, root=root)
         yield site

@@ -5,7 +5,7 @@ from typing import Any
 
 from tests.hosts import foreign_routers
 from tests.hosts.machine import Machine
-from tests.hosts.manual import Site
+from tests.hosts.manual import ManualMachines
 from tests.hosts.wires import OUTSIDE
 from tests.waiting import eventually_sync
 
@@ -130,7 +130,7 @@ class Neutron:
         return port
 
 
-def boot_server(site: Site) -> Neutron:
+def boot_server(site: ManualMachines) -> Neutron:
     """Boot the machine ctl, and configure Neutron on it."""
     others = ("haproxy", "bird", "openvswitch-switch", "ovn-central", "ovn-host", "incus-startup")
     site.boot_new("ctl", root=foreign_routers.root(), masked=others)

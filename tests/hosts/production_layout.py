@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from tests.hosts.manual import NUMBERS, Site, commands
+from tests.hosts.manual import NUMBERS, ManualMachines, commands
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -18,7 +18,7 @@ def tunnel_address(host: str) -> str:
     return f"10.0.1.{NUMBERS[host]}"
 
 
-class ProductionSite(Site):
+class ProductionSite(ManualMachines):
     """Follows the other pages as the section "Add, replace or recover hosts" says."""
 
     def prepare_new(self, *names: str) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.hosts.foreign_routers import pinging
 from tests.hosts.hand_built import FLOATING, build_by_hand, chassis_name, keys_of
 from tests.hosts.machine import Machine
-from tests.hosts.manual import CENTRAL, Site
+from tests.hosts.manual import CENTRAL, ManualMachines
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -47,9 +47,9 @@ def databases(request: pytest.FixtureRequest) -> tuple[str, ...]:
 
 
 @pytest.fixture(scope="module")
-def site(package: Path, disks: Path, wires: Wires, databases: tuple[str, ...]) -> Iterator[Site]:
+def site(package: Path, disks: Path, wires: Wires, databases: tuple[str, ...]) -> Iterator[ManualMachines]:
     """The OVN, without Ovenbird."""
-    site = Site(package, disks / f"adopt-{len(databases)}", wires)
+    site = ManualMachines(package, disks / f"adopt-{len(databases)}", wires)
     try:
         build_by_hand(site, databases, has_tls=databases == CENTRAL)
         for name in CENTRAL if databases == CENTRAL else ():
@@ -60,28 +60,28 @@ def site(package: Path, disks: Path, wires: Wires, databases: tuple[str, ...]) -
 
 
 @pytest.fixture(scope="module")
-def installed(site: Site) -> None:
+def installed(site: ManualMachines) -> None:
     """Ovenbird's package is installed."""
     site.install(*(name for name in CENTRAL if not site[name].run("ovenbird", "--version").ok))
 
 
 @pytest.fixture
-def adopted(site: Site, installed: None) -> None:
+def adopted(site: ManualMachines, installed: None) -> None:
     """Ovenbird manages the hosts."""
     if not site["h1"].run("systemctl", "is-active", "ovenbird").ok:
         adopt(site)
 
 
-def switch_pids(site: Site) -> list[str]:
+def switch_pids(site: ManualMachines) -> list[str]:
     return [site[name].do("pidof", "ovs-vswitchd") for name in CENTRAL]
 
 
-def adopt(site: Site) -> None:
+def adopt(site: ManualMachines) -> None:
     site.follow(PAGE, "Steps")
     site.follow(PAGE, "Verification")
 
 
-def roll_back(site: Site) -> None:
+def roll_back(site: ManualMachines) -> None:
     """Follow the manual, and wait until the restored OVN has realised a new switch."""
     site.follow(PAGE, "Rollback")
     change = ("ovn-nbctl", "--no-leader-only", "--timeout=10", "--wait=hv", "--may-exist", "ls-add", "later")
@@ -121,12 +121,12 @@ def await_configuration(host: Machine, before: str) -> None:
     assert configuration(host) == before
 
 
-def token(site: Site, first: str, name: str) -> str:
+def token(site: ManualMachines, first: str, name: str) -> str:
     return json.loads(site[first].do("ovenbird", "host", "add", name, "-o", "json"))["token"]
 
 
 @pytest.mark.before("installed")
-def test_ovn_built_by_hand_is_refused_without_the_option(site: Site, wires: Wires) -> None:
+def test_ovn_built_by_hand_is_refused_without_the_option(site: ManualMachines, wires: Wires) -> None:
     with pinging(wires, "installation", FLOATING) as (pings,):
         site.install(*CENTRAL)
         refused = site["h1"].run("ovenbird", "init", timeout_s=120)
@@ -138,7 +138,7 @@ def test_ovn_built_by_hand_is_refused_without_the_option(site: Site, wires: Wire
 @pytest.mark.before("adopted")
 @pytest.mark.usefixtures("installed")
 @with_raft
-def test_adoption_that_is_killed_at_any_step_is_finished_by_repeating_it(site: Site, wires: Wires) -> None:
+def test_adoption_that_is_killed_at_any_step_is_finished_by_repeating_it(site: ManualMachines, wires: Wires) -> None:
     first, active, standby = (site[name] for name in CENTRAL)
     rows = first.do("ovn-nbctl", "--no-leader-only", "show")
     before = {name: configuration(site[name]) for name in CENTRAL}
@@ -163,7 +163,7 @@ def test_adoption_that_is_killed_at_any_step_is_finished_by_repeating_it(site: S
     first.do("ovn-nbctl", "--no-leader-only", "ls-del", "later")
 
 
-def assert_harmful_settings_are_reported(site: Site, name: str) -> None:
+def assert_harmful_settings_are_reported(site: ManualMachines, name: str) -> None:
     site["h1"].do("ovenbird", "pause", "--reason", "the agent would repair the bridge")
     site[name].do("ovs-vsctl", "set-ssl", *keys_of(name))
     eventually_sync(lambda: "SSL table" in json.dumps(site.status()), within_s=60, every_s=1)
@@ -174,7 +174,7 @@ def assert_harmful_settings_are_reported(site: Site, name: str) -> None:
 @pytest.mark.before("adopted")
 @pytest.mark.usefixtures("installed")
 @with_raft
-def test_adoption_that_is_killed_at_any_step_is_undone_by_the_rollback(site: Site, wires: Wires) -> None:
+def test_adoption_that_is_killed_at_any_step_is_undone_by_the_rollback(site: ManualMachines, wires: Wires) -> None:
     active, before = site["h2"], configuration(site["h2"])
     with pinging(wires, "rollbacks", FLOATING) as (pings,):
         for _ in chain(interruptions(active, "init", "--adopt"), ["finished"]):
@@ -186,7 +186,7 @@ def test_adoption_that_is_killed_at_any_step_is_undone_by_the_rollback(site: Sit
 @pytest.mark.before("adopted")
 @pytest.mark.usefixtures("installed")
 @with_raft
-def test_adoption_that_loses_power_is_undone_by_the_rollback(site: Site, wires: Wires) -> None:
+def test_adoption_that_loses_power_is_undone_by_the_rollback(site: ManualMachines, wires: Wires) -> None:
     standby, before = site["h3"], configuration(site["h3"])
     with pinging(wires, "power loss and rollback", FLOATING) as (pings,):
         assert SB_ARCHIVE in interruptions(standby, "init", "--adopt")  # goes no further
@@ -199,7 +199,7 @@ def test_adoption_that_loses_power_is_undone_by_the_rollback(site: Site, wires: 
 
 @pytest.mark.before("adopted")
 @pytest.mark.usefixtures("installed")
-def test_adoption_keeps_traffic_rows_and_names(site: Site, wires: Wires) -> None:
+def test_adoption_keeps_traffic_rows_and_names(site: ManualMachines, wires: Wires) -> None:
     rows, pids = site["h1"].do("ovn-nbctl", "--no-leader-only", "show"), switch_pids(site)
     with pinging(wires, "adoption", FLOATING) as (pings,):
         adopt(site)
@@ -214,7 +214,7 @@ def test_adoption_keeps_traffic_rows_and_names(site: Site, wires: Wires) -> None
 @pytest.mark.destructive
 @pytest.mark.usefixtures("adopted")
 def test_rollback_returns_to_a_working_ovn_and_a_second_adoption_fails_over_and_survives_a_reboot(
-    site: Site, wires: Wires
+    site: ManualMachines, wires: Wires
 ) -> None:
     with pinging(wires, "rollback", FLOATING) as (pings,):
         roll_back(site)
@@ -237,7 +237,7 @@ def test_rollback_returns_to_a_working_ovn_and_a_second_adoption_fails_over_and_
 @pytest.mark.usefixtures("installed")
 @with_raft
 def test_adopted_standby_that_boots_claims_no_router_of_a_gateway_that_is_not_adopted_yet(
-    site: Site, wires: Wires
+    site: ManualMachines, wires: Wires
 ) -> None:
     """The active gateway has the other SB, so it would not notice the claim, nor announce its addresses again."""
     standby = site["h3"]

@@ -11,7 +11,7 @@ import pytest
 from tests.hosts import foreign_routers
 from tests.hosts.clouds import CHASSIS, PUBLIC, Cloud, Guest, IncusCloud, NeutronCloud
 from tests.hosts.hand_built import chassis_name
-from tests.hosts.manual import CENTRAL, Site
+from tests.hosts.manual import CENTRAL, ManualMachines
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.lab.cluster.site import OUTAGE_DETECTIONS
 from tests.lab.connections import Streams
@@ -39,7 +39,7 @@ class Scene:
     """It has only SNAT."""
 
     @property
-    def site(self) -> Site:
+    def site(self) -> ManualMachines:
         return self.cloud.site
 
     @contextmanager
@@ -66,7 +66,7 @@ class Scene:
         self.cloud.delete(guest)
 
 
-def northbound(site: Site) -> dict[str, str]:
+def northbound(site: ManualMachines) -> dict[str, str]:
     """Return the table of each row in NB by its UUID, apart from Ovenbird's and those that configure the servers."""
     found = {}
     dump = site["h1"].do("ovsdb-client", "--format=json", "dump", NB_SOCKET, "OVN_Northbound")
@@ -79,11 +79,11 @@ def northbound(site: Site) -> dict[str, str]:
     return found
 
 
-def switch_pids(site: Site) -> list[str]:
+def switch_pids(site: ManualMachines) -> list[str]:
     return [site[name].do("pidof", "ovs-vswitchd") for name in CHASSIS]
 
 
-def await_flows(site: Site) -> None:
+def await_flows(site: ManualMachines) -> None:
     """Wait until every chassis has computed its flows from the current databases."""
     site.await_verdict("healthy")
     site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "--timeout=60", "--wait=hv", "sync", timeout_s=90)
@@ -110,7 +110,7 @@ def start(cloud: Cloud, wires: Wires) -> Scene:
 @pytest.fixture(scope="module", params=CLOUDS)
 def running(request: pytest.FixtureRequest, package: Path, disks: Path, wires: Wires) -> Iterator[Scene]:
     """The cloud, without Ovenbird."""
-    site = Site(package, disks / request.param, wires)
+    site = ManualMachines(package, disks / request.param, wires)
     try:
         yield start(CLOUDS[request.param](site), wires)
     finally:
@@ -147,7 +147,7 @@ def assert_settings_are_kept(scene: Scene) -> None:
         assert "OpenFlow13" in host.do("ovs-vsctl", "get", "Bridge", scene.cloud.bridge, "protocols")
 
 
-def is_on(site: Site, host: str) -> bool:
+def is_on(site: ManualMachines, host: str) -> bool:
     return list(foreign_routers.active_gateways(site).values()) == [host]
 
 
@@ -189,7 +189,7 @@ def test_connections_survive_a_drain_the_power_off_and_the_failback(adopted: Sce
     assert_settings_are_kept(adopted)
 
 
-def replace_central_host(site: Site) -> None:
+def replace_central_host(site: ManualMachines) -> None:
     """Destroy h1, and restore its backup on a new one. The manual's other commands are for three central hosts."""
     site["h1"].do("sh", "-c", "ovenbird backup create - > /root/off-site")
     backup = site["h1"].path("/root/off-site").read_bytes()
@@ -201,7 +201,7 @@ def replace_central_host(site: Site) -> None:
     site.follow(*RECOVERY, matching=r"backup\.tar\.gz")
 
 
-def rejoin(site: Site, host: str) -> None:
+def rejoin(site: ManualMachines, host: str) -> None:
     join = site["h1"].do("ovenbird", "host", "add", host, "--roles", "gateway,compute").split()
     site[host].do("ovenbird", "host", "reset", timeout_s=120)
     site[host].do(*join, "--uplink", "UPLINK=eth1", timeout_s=300)

@@ -6,7 +6,7 @@ from uuid import uuid4
 import pytest
 from tests.hosts.ansible_support import ControlNode
 from tests.hosts.images import root_with_all
-from tests.hosts.manual import CENTRAL, Site
+from tests.hosts.manual import CENTRAL, ManualMachines
 from tests.hosts.package_upgrade_support import earlier_cluster, undisturbed
 from tools.release import index_repository
 
@@ -18,7 +18,7 @@ UUID_FILE = "/var/lib/ovenbird/cluster.uuid"
 
 @pytest.fixture(scope="module")
 def site(package, disks, wires):
-    site = Site(package, disks, wires)
+    site = ManualMachines(package, disks, wires)
     try:
         site.boot_new(*CENTRAL, root=root_with_all(DEBIAN))
         yield site

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.hosts import foreign_routers
 from tests.hosts.incus import form_cluster, incus, restart_incus
-from tests.hosts.manual import Site
+from tests.hosts.manual import ManualMachines
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
 
@@ -28,8 +28,8 @@ ovs-vsctl add-port br-int third -- set Interface third type=internal external_id
 
 
 @pytest.fixture(scope="module")
-def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
-    site = Site(package, disks / "incus", wires)
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[ManualMachines]:
+    site = ManualMachines(package, disks / "incus", wires)
     try:
         yield site
     finally:
@@ -37,18 +37,18 @@ def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
 
 
 @pytest.fixture(scope="module")
-def members(site: Site) -> None:
+def members(site: ManualMachines) -> None:
     """h2 and h3 are an Incus cluster."""
     foreign_routers.create_cluster(site)
     form_cluster(site)
 
 
-def test_two_hosts_form_an_incus_cluster(site: Site) -> None:
+def test_two_hosts_form_an_incus_cluster(site: ManualMachines) -> None:
     assert incus(site, "cluster list --format=csv").count("ONLINE") == 2
 
 
 @pytest.fixture(scope="module")
-def network(site: Site, wires: Wires, members: None) -> None:
+def network(site: ManualMachines, wires: Wires, members: None) -> None:
     """The manual's network, with a container that the upstream host reaches."""
     site.follow(PAGE, "Steps", only_on="h1")
     site.copy("h1", "h2", "/etc/ovn/clients/incus", "/etc/ovn/incus-ovn.sh")
@@ -62,40 +62,40 @@ def network(site: Site, wires: Wires, members: None) -> None:
 
 
 @pytest.fixture(scope="module")
-def third_chassis(site: Site, network: None) -> None:
+def third_chassis(site: ManualMachines, network: None) -> None:
     foreign_routers.make_h1_a_chassis(site)
     site["h1"].do("sh", "-ec", THIRD_MEMBER)
 
 
-def test_manual_creates_a_network_whose_container_is_reachable(site: Site) -> None:
+def test_manual_creates_a_network_whose_container_is_reachable(site: ManualMachines) -> None:
     assert "arrives" in site["h1"].do("ovenbird", "trace", "172.16.0.254", FORWARD, "-o", "json")
 
 
 @pytest.mark.before("third_chassis")
-def test_power_loss_with_only_two_gateways(site: Site, wires: Wires) -> None:
+def test_power_loss_with_only_two_gateways(site: ManualMachines, wires: Wires) -> None:
     foreign_routers.lose_power(site, wires, FORWARD)
     history = site["h1"].do("ovenbird", "gateway", "history", "-o", "json")
     assert '"resumed"' not in history, "h3 released the router when Incus started on h2"
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_uplink_cut(site: Site, wires: Wires) -> None:
+def test_uplink_cut(site: ManualMachines, wires: Wires) -> None:
     foreign_routers.cut_uplink(site, wires, FORWARD)
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_restart_of_incus_does_not_undo_a_drain(site: Site, wires: Wires) -> None:
+def test_restart_of_incus_does_not_undo_a_drain(site: ManualMachines, wires: Wires) -> None:
     with foreign_routers.drained(site, wires, FORWARD):
         for host in ("h2", "h3"):
             restart_incus(site, host)
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_reboot(site: Site, wires: Wires) -> None:
+def test_reboot(site: ManualMachines, wires: Wires) -> None:
     foreign_routers.reboot(site, wires, FORWARD)
 
 
-def test_bridge_of_incus_works_as_the_uplink(site: Site) -> None:
+def test_bridge_of_incus_works_as_the_uplink(site: ManualMachines) -> None:
     """Each member has a bridge of its own with the same address, so the gateway's bridge answers."""
     for member in ("h2", "h3"):
         incus(site, f"network create own --type=bridge --target {member}")
@@ -128,7 +128,7 @@ def test_bridge_of_incus_works_as_the_uplink(site: Site) -> None:
     site.await_verdict("healthy")
 
 
-def test_ca_rotation_waits_for_incus(site: Site) -> None:
+def test_ca_rotation_waits_for_incus(site: ManualMachines) -> None:
     site["h1"].do("systemd-run", "--collect", "ovenbird", "cert", "rotate-ca")
     for phase, need in (("before", "needs a certificate from the new CA"), ("during", "cannot reconnect")):
         eventually_sync(lambda need=need: is_awaited(site, need), within_s=120, every_s=1)
@@ -146,7 +146,7 @@ def test_ca_rotation_waits_for_incus(site: Site) -> None:
         assert f"{host}.example" in site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "list", "DHCP_Options")
 
 
-def is_awaited(site: Site, need: str) -> bool:
+def is_awaited(site: ManualMachines, need: str) -> bool:
     """Whether the rotation waits for Incus, and the list of clients says why."""
     operations, clients = (site["h1"].do("ovenbird", each, "list", "-o", "json") for each in ("operation", "client"))
     return "client incus" in operations and need in clients

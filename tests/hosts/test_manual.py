@@ -14,7 +14,7 @@ from tests.cache import CHECKOUT
 from tests.hosts.active_backup import active_and_standby, change, create_cluster
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
-from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, Site, tutorial_site
+from tests.hosts.manual import CENTRAL, INSTALL, RELEASE, ManualMachines, tutorial_site
 from tests.hosts.pair import packages_of
 from tests.hosts.wires import Wires
 from tests.raft_file import framed, records_in
@@ -31,7 +31,7 @@ KEYS = "/etc/ovenbird/tls"
 
 
 @pytest.fixture(scope="module")
-def installed(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+def installed(package: Path, disks: Path, wires: Wires) -> Iterator[ManualMachines]:
     """Three bare machines after the steps of the tutorial."""
     with tutorial_site(package, root_of(RELEASE), disks, wires) as site:
         site.follow(INSTALL, "Steps")
@@ -39,14 +39,14 @@ def installed(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
 
 
 @pytest.fixture
-def site(installed: Site) -> Site:
+def site(installed: ManualMachines) -> ManualMachines:
     """The tutorial's cluster, healthy."""
     installed.await_verdict("healthy")
     return installed
 
 
 @pytest.fixture
-def with_compute_host(site: Site) -> Site:
+def with_compute_host(site: ManualMachines) -> ManualMachines:
     """The same cluster with the compute host n1, which runs the workload vm4."""
     if "n1" not in site.machines:
         site.install_new("n1")
@@ -73,7 +73,7 @@ def test_every_section_with_commands_has_a_test() -> None:
 @pytest.mark.pacemaker
 def test_stale_standby_is_promoted_after_the_active_host_is_lost(package: Path, tmp_path: Path, wires: Wires) -> None:
     """Its own cluster has the addresses of the tutorial's machines."""
-    site = Site(package, tmp_path, wires)
+    site = ManualMachines(package, tmp_path, wires)
     with create_cluster(RELEASE, package, tmp_path, wires) as trio:
         site.machines = trio.machines
         if active_and_standby(trio)[0] is not site["h1"]:
@@ -90,12 +90,12 @@ def test_stale_standby_is_promoted_after_the_active_host_is_lost(package: Path, 
         site.assert_recovered(objects, central=("h1", "h2"))
 
 
-def test_tutorial_ends_with_a_working_network(site: Site) -> None:
+def test_tutorial_ends_with_a_working_network(site: ManualMachines) -> None:
     site.follow(INSTALL, "Verification")
     site.assert_recovered(site.objects())
 
 
-def test_deleted_objects_are_restored(site: Site) -> None:
+def test_deleted_objects_are_restored(site: ManualMachines) -> None:
     objects = site.objects()
     site["h1"].do("ovenbird", "backup", "create")  # stands in for the hourly backup
     site.follow(INSTALL, "Rollback")
@@ -104,7 +104,7 @@ def test_deleted_objects_are_restored(site: Site) -> None:
     site.assert_recovered(objects)
 
 
-def test_quorum_returns_with_the_hosts(site: Site) -> None:
+def test_quorum_returns_with_the_hosts(site: ManualMachines) -> None:
     objects = site.objects()
     for name in ("h2", "h3"):
         site[name].pull_the_plug()
@@ -116,7 +116,7 @@ def test_quorum_returns_with_the_hosts(site: Site) -> None:
     site.assert_recovered(objects)
 
 
-def test_lost_central_host_is_reinstalled_with_its_settings(site: Site) -> None:
+def test_lost_central_host_is_reinstalled_with_its_settings(site: ManualMachines) -> None:
     objects = site.objects()
     site["h1"].do("sh", "-c", "(ovenbird get host h3 -o yaml; echo '  weight: 7') | ovenbird apply -f -")
     site.lose("h3")
@@ -126,7 +126,7 @@ def test_lost_central_host_is_reinstalled_with_its_settings(site: Site) -> None:
     assert "weight: 7" in site["h1"].do("ovenbird", "get", "host", "h3", "-o", "yaml")
 
 
-def test_permanently_lost_quorum_is_recovered(site: Site) -> None:
+def test_permanently_lost_quorum_is_recovered(site: ManualMachines) -> None:
     objects = site.objects()
     site.lose("h2", "h3")
     site.install_new("h2", "h3")
@@ -134,7 +134,7 @@ def test_permanently_lost_quorum_is_recovered(site: Site) -> None:
     site.assert_recovered(objects)
 
 
-def test_database_with_two_damaged_files_is_recovered(site: Site) -> None:
+def test_database_with_two_damaged_files_is_recovered(site: ManualMachines) -> None:
     objects, damaged = site.objects(), [site["h2"], site["h3"]]
     for machine in damaged:
         stop_northbound(machine)
@@ -148,7 +148,7 @@ def test_database_with_two_damaged_files_is_recovered(site: Site) -> None:
     site.assert_recovered(objects)
 
 
-def test_database_with_two_inconsistent_members_is_recovered(site: Site) -> None:
+def test_database_with_two_inconsistent_members_is_recovered(site: ManualMachines) -> None:
     objects, inconsistent = site.objects(), [site["h2"], site["h3"]]
     site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "ls-add", "skipped")
     eventually_sync(lambda: all('"skipped"' in machine.read(NB_FILE) for machine in inconsistent), within_s=30)
@@ -172,7 +172,7 @@ def make_entry_inapplicable(file: Path, switch: str) -> None:
     file.write_bytes(framed(*records))
 
 
-def test_host_with_an_expired_certificate_rejoins(with_compute_host: Site) -> None:
+def test_host_with_an_expired_certificate_rejoins(with_compute_host: ManualMachines) -> None:
     site = with_compute_host
     objects, machine = site.objects(), site["n1"]
     ca, key = read_ca(site["h1"].path(KEYS)), new_key()
@@ -186,7 +186,7 @@ def test_host_with_an_expired_certificate_rejoins(with_compute_host: Site) -> No
     site.assert_recovered(objects)
 
 
-def test_cluster_is_restored_from_a_backup_after_all_central_hosts_are_lost(with_compute_host: Site) -> None:
+def test_cluster_is_restored_from_a_backup_after_all_central_hosts_are_lost(with_compute_host: ManualMachines) -> None:
     site = with_compute_host
     objects = site.objects()
     site["h1"].do("ovenbird", "db", "exec", "ovn-nbctl", "ls-add", "manual")
@@ -201,7 +201,7 @@ def test_cluster_is_restored_from_a_backup_after_all_central_hosts_are_lost(with
 
 
 @pytest.mark.destructive
-def test_lost_central_host_is_replaced_under_another_name(site: Site) -> None:
+def test_lost_central_host_is_replaced_under_another_name(site: ManualMachines) -> None:
     objects = site.objects()
     site.lose("h3")
     site.install_new("h4")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.cache import CHECKOUT
 from tests.hosts import foreign_routers
-from tests.hosts.manual import Site
+from tests.hosts.manual import ManualMachines
 from tests.hosts.neutron import Neutron, boot_server
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
@@ -40,8 +40,8 @@ http.server.HTTPServer(("127.0.0.1", 8775), Handler).serve_forever()
 
 
 @pytest.fixture(scope="module")
-def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
-    site = Site(package, disks / "neutron", wires)
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[ManualMachines]:
+    site = ManualMachines(package, disks / "neutron", wires)
     try:
         yield site
     finally:
@@ -52,12 +52,12 @@ def await_reply(wires: Wires, address: str) -> None:
     eventually_sync(lambda: wires.outside("ping", "-c1", "-W1", address).returncode == 0, within_s=30)
 
 
-def nbctl(site: Site, *words: str, host: str = "h1") -> str:
+def nbctl(site: ManualMachines, *words: str, host: str = "h1") -> str:
     return site[host].do("ovenbird", "db", "exec", "ovn-nbctl", *words)
 
 
 @pytest.fixture(scope="module")
-def server(site: Site) -> None:
+def server(site: ManualMachines) -> None:
     """The cluster, and Neutron on a machine outside it."""
     foreign_routers.create_cluster(site)
     neutron = boot_server(site)
@@ -68,13 +68,13 @@ def server(site: Site) -> None:
     neutron.restart()
 
 
-def test_manual_connects_a_server_outside_the_cluster(site: Site) -> None:
+def test_manual_connects_a_server_outside_the_cluster(site: ManualMachines) -> None:
     agents = Neutron(site["ctl"]).call("GET", "agents")["agents"]
     assert {one["host"] for one in agents if one["alive"] and "Gateway" in one["agent_type"]} == {"h2", "h3"}
 
 
 @pytest.fixture(scope="module")
-def port(site: Site, wires: Wires, server: None) -> str:
+def port(site: ManualMachines, wires: Wires, server: None) -> str:
     """The port of an instance on h3, which the upstream host reaches through a floating IP."""
     neutron = Neutron(site["ctl"])
     outer = neutron.create_networks()
@@ -85,12 +85,12 @@ def port(site: Site, wires: Wires, server: None) -> str:
 
 
 @pytest.fixture(scope="module")
-def third_chassis(site: Site, port: str) -> None:
+def third_chassis(site: ManualMachines, port: str) -> None:
     foreign_routers.make_h1_a_chassis(site)
     Neutron(site["ctl"]).start_instance("third", "inner", site["h1"])
 
 
-def test_floating_ip_reaches_an_instance(site: Site, port: str) -> None:
+def test_floating_ip_reaches_an_instance(site: ManualMachines, port: str) -> None:
     site["h3"].do("ip", "netns", "exec", "web", "ping", "-c1", "-w5", OUTSIDE)
     site.follow(PAGE, "Verification")
     assert json.loads(site["h1"].do("ovenbird", "describe", "port", port, "-o", "json"))["host"] == "h3"
@@ -98,27 +98,27 @@ def test_floating_ip_reaches_an_instance(site: Site, port: str) -> None:
 
 
 @pytest.mark.before("third_chassis")
-def test_power_loss_with_only_two_gateways(site: Site, wires: Wires) -> None:
+def test_power_loss_with_only_two_gateways(site: ManualMachines, wires: Wires) -> None:
     foreign_routers.lose_power(site, wires, FLOATING)
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_uplink_cut(site: Site, wires: Wires) -> None:
+def test_uplink_cut(site: ManualMachines, wires: Wires) -> None:
     foreign_routers.cut_uplink(site, wires, FLOATING)
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_repair_by_neutron_does_not_undo_a_drain(site: Site, wires: Wires) -> None:
+def test_repair_by_neutron_does_not_undo_a_drain(site: ManualMachines, wires: Wires) -> None:
     with foreign_routers.drained(site, wires, FLOATING):
         site.follow(PAGE, "Backup and recovery")
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_reboot(site: Site, wires: Wires) -> None:
+def test_reboot(site: ManualMachines, wires: Wires) -> None:
     foreign_routers.reboot(site, wires, FLOATING)
 
 
-def test_ports_are_created_while_the_database_leader_loses_power(site: Site) -> None:
+def test_ports_are_created_while_the_database_leader_loses_power(site: ManualMachines) -> None:
     neutron = Neutron(site["ctl"])
     network = neutron.id_of("network", "inner")
 
@@ -136,7 +136,7 @@ def test_ports_are_created_while_the_database_leader_loses_power(site: Site) -> 
     site.await_verdict("healthy")
 
 
-def test_metadata_agent_identifies_an_instance(site: Site) -> None:
+def test_metadata_agent_identifies_an_instance(site: ManualMachines) -> None:
     host = site["h3"]
     settings = re.search(r"```ini\n(.*?)```", (CHECKOUT / "docs" / PAGE).read_text(), re.DOTALL)[1]
     host.path("/etc/neutron/metadata.ini").write_text(METADATA_AGENT + settings)
@@ -153,7 +153,7 @@ def test_metadata_agent_identifies_an_instance(site: Site) -> None:
 
 
 @pytest.mark.usefixtures("third_chassis")
-def test_vlan_provider_network_connects_hosts_through_their_uplinks(site: Site) -> None:
+def test_vlan_provider_network_connects_hosts_through_their_uplinks(site: ManualMachines) -> None:
     neutron = Neutron(site["ctl"])
     provider = {"provider__network_type": "vlan", "provider__physical_network": "UPLINK"}
     network = neutron.create("network", name="tagged", provider__segmentation_id=100, **provider)["id"]
@@ -168,7 +168,7 @@ def test_vlan_provider_network_connects_hosts_through_their_uplinks(site: Site) 
 
 @pytest.mark.destructive
 @pytest.mark.usefixtures("third_chassis")
-def test_distributed_floating_ip_survives_the_loss_of_both_gateway_uplinks(site: Site, wires: Wires) -> None:
+def test_distributed_floating_ip_survives_the_loss_of_both_gateway_uplinks(site: ManualMachines, wires: Wires) -> None:
     neutron = Neutron(site["ctl"])
     site["ctl"].do("sh", "-c", "echo 'enable_distributed_floating_ip = true' >> /etc/neutron/plugins/ml2/ml2_conf.ini")
     neutron.restart()

@@ -14,7 +14,7 @@ from tests.hosts import hand_built
 from tests.hosts.ansible_support import ControlNode
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import reboot
-from tests.hosts.manual import CENTRAL, Site, commands
+from tests.hosts.manual import CENTRAL, ManualMachines, commands
 from tests.hosts.production_layout import FLOATING, NETWORK_STEP, PAGE, ProductionSite, pinging, tunnel_address
 from tests.hosts.trio import EXAMPLE
 from tests.hosts.wires import Wires
@@ -53,17 +53,17 @@ def site(package: Path, disks: Path, switches: Wires) -> Iterator[ProductionSite
         site.remove()
 
 
-def attach(site: Site, port: str, host: str) -> None:
+def attach(site: ManualMachines, port: str, host: str) -> None:
     site["h1"].do("ovenbird", "port", "attach", port, "--node", host, "--wait", "--timeout", "120", timeout_s=150)
 
 
-def move_router_to_h1(site: Site) -> None:
+def move_router_to_h1(site: ManualMachines) -> None:
     site.await_verdict("healthy")
     move = ("ovenbird", "gateway", "move", "r1", "--to", "h1", "--wait")
     eventually_sync(lambda: site["h1"].run(*move).ok, within_s=60, every_s=1)
 
 
-def only_problem(site: Site, host: str, text: str) -> dict:
+def only_problem(site: ManualMachines, host: str, text: str) -> dict:
     """Wait until the status on a host has just one problem, which mentions this text."""
 
     def problem() -> dict:
@@ -89,7 +89,9 @@ def set_ports(wires: Wires, state: str, *ports: str) -> None:
         pytest.param(MANAGEMENT_PORTS, "the management network", id="management"),
     ],
 )
-def test_loss_costs_no_more_than_a_failover(site: Site, wires: Wires, tmp_path: Path, ports, headline: str) -> None:
+def test_loss_costs_no_more_than_a_failover(
+    site: ManualMachines, wires: Wires, tmp_path: Path, ports, headline: str
+) -> None:
     move_router_to_h1(site)
     for name in CENTRAL:
         site[name].do("ovs-appctl", "bond/set-active-member", "bond0", "eth1")
@@ -109,7 +111,9 @@ def test_loss_costs_no_more_than_a_failover(site: Site, wires: Wires, tmp_path: 
     assert not ports or site.status()["routers"][0]["active"] == "h1"
 
 
-def test_web_ui_shows_a_lost_management_network_as_one_problem(site: Site, wires: Wires, tmp_path: Path) -> None:
+def test_web_ui_shows_a_lost_management_network_as_one_problem(
+    site: ManualMachines, wires: Wires, tmp_path: Path
+) -> None:
     site.await_verdict("healthy")
     command = [*PROGRAM, "--server", f"unix:{site['h3'].path(str(Layout().api_socket))}", "ui"]
     with browser(height=1400) as window, subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
@@ -139,7 +143,7 @@ def test_web_ui_shows_a_lost_management_network_as_one_problem(site: Site, wires
         pytest.param(f"{PAUSE}; systemctl stop ovenbird-ovn-northd", "ovenbird resume", id="paused"),
     ],
 )
-def test_printed_repair_works(site: Site, fault: str, command: str) -> None:
+def test_printed_repair_works(site: ManualMachines, fault: str, command: str) -> None:
     site.await_verdict("healthy", host="h2")
     site["h2"].do("sh", "-ec", fault)
     repair = only_problem(site, "h1", f"`{command}`")["repair"]
@@ -149,7 +153,9 @@ def test_printed_repair_works(site: Site, fault: str, command: str) -> None:
     site["h1"].do("ovenbird", "resume")
 
 
-def test_security_update_restarts_all_daemons_and_spares_other_hosts(site: Site, wires: Wires, tmp_path: Path) -> None:
+def test_security_update_restarts_all_daemons_and_spares_other_hosts(
+    site: ManualMachines, wires: Wires, tmp_path: Path
+) -> None:
     move_router_to_h1(site)
     installation = commands(UPDATE, "Steps")[0].text
     with pinging(wires, tmp_path / "ping", 0.05) as replies_s:
@@ -159,7 +165,7 @@ def test_security_update_restarts_all_daemons_and_spares_other_hosts(site: Site,
         assert max(after - before for before, after in pairwise([*replies_s(), time.time()])) < FAILOVER_S
 
 
-def test_history_does_not_overstate_the_outage_of_a_reboot(site: Site, wires: Wires, tmp_path: Path) -> None:
+def test_history_does_not_overstate_the_outage_of_a_reboot(site: ManualMachines, wires: Wires, tmp_path: Path) -> None:
     move_router_to_h1(site)
     with pinging(wires, tmp_path / "ping", 0.05) as replies_s:
         reboot([site["h1"]])
@@ -171,7 +177,7 @@ def test_history_does_not_overstate_the_outage_of_a_reboot(site: Site, wires: Wi
     assert (drain["outage_ms"] or 0) <= longest_gap_ms + 100, drain
 
 
-def test_layout_survives_a_reboot_and_backups_leave_the_host(site: Site, wires: Wires) -> None:
+def test_layout_survives_a_reboot_and_backups_leave_the_host(site: ManualMachines, wires: Wires) -> None:
     command = site["h1"].path("/etc/ovenbird/backup-command")
     command.write_text('#!/bin/sh\nexec cp "$1" ~/copied\n')
     command.chmod(0o700)
@@ -183,12 +189,14 @@ def test_layout_survives_a_reboot_and_backups_leave_the_host(site: Site, wires: 
     site["h1"].do("ovenbird", "backup", "verify", "/root/copied")
 
 
-def has_tunnel_network(site: Site, name: str) -> bool:
+def has_tunnel_network(site: ManualMachines, name: str) -> bool:
     """Whether a host reaches the tunnel address of another one."""
     return site[name].run("ping", "-c1", "-W1", "10.0.1.2" if name == "h1" else "10.0.1.1").ok
 
 
-def test_tunnel_interface_is_up_after_every_reboot(site: Site, wires: Wires, request: pytest.FixtureRequest) -> None:
+def test_tunnel_interface_is_up_after_every_reboot(
+    site: ManualMachines, wires: Wires, request: pytest.FixtureRequest
+) -> None:
     """`--reboots` sets the number of reboots."""
     site["h3"].do("ip", "link", "set", "tunnels", "down")  # what ovs-vswitchd does in only some boots
     eventually_sync(lambda: has_tunnel_network(site, "h3"), within_s=30)
@@ -214,7 +222,7 @@ def with_workloads(site: ProductionSite) -> ProductionSite:
     return site
 
 
-def declared_hosts(site: Site) -> dict[str, dict]:
+def declared_hosts(site: ManualMachines) -> dict[str, dict]:
     documents = yaml.safe_load_all(site["h1"].do("ovenbird", "get", "hosts", "-o", "yaml"))
     return {document["name"]: document["spec"] for document in documents}
 
@@ -260,7 +268,7 @@ def test_recovery_by_replacing_a_lost_host_and_then_a_running_one(with_workloads
 
 @pytest.mark.before("site")
 def test_adoption_keeps_both_networks_and_checks_the_bond(package: Path, tmp_path: Path, switches: Wires) -> None:
-    site = Site(package, tmp_path, switches)
+    site = ManualMachines(package, tmp_path, switches)
     try:
         site.boot_new(*CENTRAL, root=root_with_all("bookworm"))
         site.follow(PAGE, NETWORK_STEP)
@@ -282,7 +290,7 @@ def test_adoption_keeps_both_networks_and_checks_the_bond(package: Path, tmp_pat
 
 @pytest.mark.before("site")
 def test_ansible_playbook_installs_the_layout(package: Path, tmp_path: Path, switches: Wires) -> None:
-    site = Site(package, tmp_path, switches)
+    site = ManualMachines(package, tmp_path, switches)
     control = ControlNode(tmp_path / "control", ovenbird_package=str(package), ovenbird_uplinks={"ext": "bond0"})
     try:
         site.install_new(*CENTRAL)

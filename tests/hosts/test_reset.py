@@ -26,7 +26,7 @@ WAIT_S = 50
 
 
 @dataclass(frozen=True)
-class Site:
+class ClusterWithSpare:
     """h1, h2 and h3 have all roles. h4 is a spare machine."""
 
     h1: Machine
@@ -89,10 +89,10 @@ def await_left(machines: Sequence[Machine]) -> None:
 
 
 @pytest.fixture(scope="module")
-def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
+def site(package: Path, disks: Path, wires: Wires) -> Iterator[ClusterWithSpare]:
     root = root_with_all("bookworm")
     machines = [Machine(f"h{n}", n, root, disks / f"identity-h{n}", wires, installed=package) for n in (1, 2, 3, 4)]
-    made = Site(machines[0], machines[1], machines[2], machines[3], wires)
+    made = ClusterWithSpare(machines[0], machines[1], machines[2], machines[3], wires)
     try:
         boot(made.h1, made.h2, made.h3)
         made.h1.do("ovenbird", "init", *UPLINK, timeout_s=SLOW_S)
@@ -110,7 +110,7 @@ def site(package: Path, disks: Path, wires: Wires) -> Iterator[Site]:
             machine.remove()
 
 
-def test_clone_neither_joins_as_the_original_nor_removes_it(site: Site, tmp_path: Path) -> None:
+def test_clone_neither_joins_as_the_original_nor_removes_it(site: ClusterWithSpare, tmp_path: Path) -> None:
     before, clone = site.await_healthy("h1", "h2", "h3"), site.h4
     assert result(site.h3, "host", "reset", "--force")["error"]["code"] == "is_member"
     snapshot = site.h3.snapshot(tmp_path / "h3")
@@ -136,7 +136,7 @@ def test_clone_neither_joins_as_the_original_nor_removes_it(site: Site, tmp_path
     site.purge_spare()
 
 
-def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, tmp_path: Path) -> None:
+def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: ClusterWithSpare, tmp_path: Path) -> None:
     site.h4.replace_disk()
     boot(site.h4)
     site.join(site.h4, "--roles", "compute")
@@ -162,7 +162,7 @@ def test_removed_and_reverted_hosts_join_again_after_a_ca_rotation(site: Site, t
 
 
 @pytest.mark.destructive
-def test_replaced_hosts_that_return_together_stop(site: Site, tmp_path: Path) -> None:
+def test_replaced_hosts_that_return_together_stop(site: ClusterWithSpare, tmp_path: Path) -> None:
     lost, uuid = (site.h2, site.h3), result(site.h1, "status")["cluster_uuid"]
     for machine in lost:
         machine.pull_the_plug()
@@ -207,7 +207,7 @@ def test_replaced_hosts_that_return_together_stop(site: Site, tmp_path: Path) ->
     assert site.subjects("host.second_cluster")
 
 
-def pings(site: Site) -> bool:
+def pings(site: ClusterWithSpare) -> bool:
     """Whether ten pings in a row reach the floating IP, each once."""
     output = site.wires.outside("ping", "-q", "-c", "10", "-i", "0.2", "-W", "1", FLOATING_IP).stdout
     return "10 received, 0% packet loss" in output

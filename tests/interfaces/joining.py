@@ -42,7 +42,7 @@ def serves_joins(address: str) -> bool:
     return False
 
 
-class Site:
+class JoinableCluster:
     """A cluster with one central host, c1, that serves the join endpoints."""
 
     def __init__(self, tier: Central, authority: CertificateAuthority) -> None:
@@ -99,7 +99,7 @@ class Site:
 class NewHost:
     """A machine that runs the code of `ovenbird join` on its own directory."""
 
-    def __init__(self, site: Site, name: str, address: str, layout: Layout) -> None:
+    def __init__(self, site: JoinableCluster, name: str, address: str, layout: Layout) -> None:
         self.site = site
         self.name = name
         self.address = address
@@ -142,7 +142,7 @@ def refusal(action: Callable[..., Any], *args: Any) -> str:
 
 
 @contextlib.contextmanager
-def joinable(directory: Path, authority: CertificateAuthority | None = None) -> Iterator[Site]:
+def joinable(directory: Path, authority: CertificateAuthority | None = None) -> Iterator[JoinableCluster]:
     """Run the site; refusals are not delayed."""
     cluster, authority = describe(1, name="blue"), authority or CertificateAuthority.new("blue")
     with Central(directory, cluster) as tier, pytest.MonkeyPatch.context() as patch:
@@ -150,6 +150,6 @@ def joinable(directory: Path, authority: CertificateAuthority | None = None) -> 
         keys = tier.layout("c1").keys
         create_first_keys("blue", cluster.hosts[0], keys, authority)
         tier.start_api(cluster=replace(cluster, tls=str(keys), declared=True))
-        site = Site(tier, authority)
+        site = JoinableCluster(tier, authority)
         eventually_sync(site.is_listening, within_s=20)
         yield site

@@ -4,7 +4,7 @@ eth1 of h1 is in bond0. In the VLAN case, bond0.7 is the uplink, and the upstrea
 """
 
 import pytest
-from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.cluster.site import RunningCluster, ping, quiet
 from tests.lab.hosts.join_support import enter, ovenbird
 from tests.lab.hosts.one_card_support import DECLARED, FLOATING, OUTSIDE
 from tests.lab.labs import Topology, await_healthy
@@ -35,9 +35,9 @@ def batch(node: Node, lines: str) -> None:
 
 
 @pytest.fixture(params=["bond0", "bond0.7"])
-def site(request: pytest.FixtureRequest, lab: Lab) -> Site:
+def site(request: pytest.FixtureRequest, lab: Lab) -> RunningCluster:
     """A single host with all roles, whose uplink is the given interface."""
-    site = Site(lab)
+    site = RunningCluster(lab)
     host = site.lab.node("h1")
     batch(host, BOND)
     if request.param == "bond0.7":
@@ -47,7 +47,7 @@ def site(request: pytest.FixtureRequest, lab: Lab) -> Site:
     return site
 
 
-def test_workloads_and_the_upstream_host_reach_each_other(site: Site) -> None:
+def test_workloads_and_the_upstream_host_reach_each_other(site: RunningCluster) -> None:
     host = site.lab.node("h1")
     eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=120, every_s=1)
     for port in ("vm1", "vm2"):
@@ -57,7 +57,7 @@ def test_workloads_and_the_upstream_host_reach_each_other(site: Site) -> None:
 
 
 def test_init_and_plan_refuse_a_bond_member_and_name_its_bond(lab: Lab) -> None:
-    site, host = Site(lab), lab.node("h1")
+    site, host = RunningCluster(lab), lab.node("h1")
     batch(host, BOND)
     refused = ovenbird(host, "init", "--address", "10.99.0.1", "--uplink", "ext=eth1")
     assert not refused.ok

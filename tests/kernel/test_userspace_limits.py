@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from tests.lab.cluster.datagrams import Datagram, echoing, query, replies, responders
-from tests.lab.cluster.site import ADDRESS, DUAL_PUBLIC, FLOATING, OUTSIDE, OUTSIDE6, SMALL, Site, ping
+from tests.lab.cluster.site import ADDRESS, DUAL_PUBLIC, FLOATING, OUTSIDE, OUTSIDE6, SMALL, RunningCluster, ping
 from tests.lab.cluster.workloads.rule_protocols_support import arrived
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.waiting import eventually_sync
@@ -58,7 +58,7 @@ WHERE = {"server": "n1", "client": "n2", "remote": "n1"}
 
 @pytest.fixture(scope="module")
 def site(shared_lab):
-    site = Site(shared_lab)
+    site = RunningCluster(shared_lab)
     assert site.facts("n1")["datapath"] == "system", "run `scripts/test-all kernel`"
     site.apply(DECLARED)
     attach(site, WHERE)

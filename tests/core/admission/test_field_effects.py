@@ -69,6 +69,7 @@ INTERNAL = {"Router/it": {"external": None}, "FloatingIP/it": None, "LoadBalance
 INTERNAL |= {"Router/other": {"external": {"network": "public"}}}  # keeps the external network in use
 ISOLATED = {**INTERNAL, "Router/it": {"external": None, "routes": []}, "Network/it": {"router": None}}
 FURTHER = {"network": "partner", "qos": QOS, "outgoing": [{"address": "172.17.0.20", "networks": ["other"]}]}
+PINNED = {f"Port/{name}": {"address": f"10.0.0.{at}"} for at, name in enumerate(("it", "peer", "target"), 20)}
 CONTEXTS: dict[str, tuple[Specs, ...]] = {
     "IPv4": (),
     **{
@@ -89,6 +90,8 @@ CONTEXTS: dict[str, tuple[Specs, ...]] = {
         {"Network/it": {"physnet": "ext", "vlan": 5}, "Network/other": {"physnet": "ext", "vlan": 6}},
         {"Router/it": {"gateways": {"redirect": "bridged"}}},
     ),
+    "untagged": (ISOLATED, {"Network/it": {"physnet": "dmz", "untagged": True}}, PINNED),
+    "trunk": ({"Port/it": {"parent": "peer", "vlan": 5, "qos": None}},),
     "no external network": (DUAL, INTERNAL),
     "no router": (DUAL, ISOLATED),
     "no DHCP": (DUAL, {"Network/it": {"dhcp": False}}),
@@ -137,6 +140,7 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
         "mtu": (1300,),
         "physnet": ("dmz",),
         "vlan": (7,),
+        "untagged": BOTH,
         "cidr6": ("fd00:7::/64",),
         "dhcp6": BOTH,
         "dns6": (["fd00::53"],),
@@ -170,6 +174,8 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
         "security_groups": OTHER,
         "holders": (["target"],),
         "hosts": (["h1"],),
+        "parent": ("target",),
+        "vlan": (7,),
     },
     "Qos": {"dscp": (46,)},
     "Limit": {"rate_kbit_s": (2000,), "burst_kbit": (9000,)},
@@ -194,8 +200,11 @@ VALUES: dict[str, dict[str, tuple[Any, ...]]] = {
 }
 """Other values for each field, by model. Fields that hold further models need none."""
 ONE_VALUE = {("RouterGateways", "failover")}
-ALWAYS_REFUSED = {("LoadBalancer", "network")}
-"""Fields that cannot change alone: a load balancer's router has only one external network."""
+ALWAYS_REFUSED = {("LoadBalancer", "network"), ("Network", "untagged")}
+"""Fields that cannot change alone.
+
+A load balancer's router has only one external network, and a network with `physnet` needs either `vlan` or `untagged`.
+"""
 
 PLACEMENT = Placement(
     routers=dict.fromkeys(("other", "it", "it_1", "it_2", "it_3", "it_partner", "it_spare"), (("g1", 100),))

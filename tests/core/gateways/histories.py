@@ -13,7 +13,7 @@ from itertools import groupby, permutations
 
 import pytest
 from tests.core.gateways.control_room import NEXT_HOP
-from tests.core.gateways.simulation import COMPUTES, FOREIGN, Faults, Router, Site
+from tests.core.gateways.simulation import COMPUTES, FOREIGN, Faults, Router, SimulatedGateways
 
 from ovenbird.model.cluster import GatewaySettings
 from ovenbird.model.reports.heartbeat import HEARTBEAT_STALE_S
@@ -69,7 +69,7 @@ def generated_site(seed, chance):
     routers = {}
     for name, kind in (("a", "delayed"), ("b", chance.choice(["delayed", "manual", "preempt"])), ("f", FOREIGN)):
         routers[name] = Router(tuple(chance.sample(hosts, chance.randint(1, 2))), kind)
-    return Site(seed, gateways=len(gateways), routers=routers)
+    return SimulatedGateways(seed, gateways=len(gateways), routers=routers)
 
 
 def generated_faults(chance, site):

@@ -247,7 +247,7 @@ class Sample:
     answering: dict
 
 
-class Site:
+class SimulatedGateways:
     def __init__(self, seed, *, gateways=2, hops=1, routers=None, move_on_loss=True):
         self.random = random.Random(seed)
         self.ip_random = random.Random(seed)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from tests.core.gateways.control_room import NEXT_HOP
 from tests.core.gateways.histories import impaired_s, seeded
-from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
+from tests.core.gateways.simulation import FOREIGN, Faults, Router, SimulatedGateways
 
 from ovenbird.plan.gateway_host.probes.ip import IpProber
 from ovenbird.plan.gateways.values import Cause
@@ -18,7 +18,7 @@ FILTERED = Faults(ip_out={"g1": 1}, ip_in={"g1": 1})
 
 
 def started(seed, routers, gateways=2):
-    site = Site(seed, gateways=gateways, routers=routers)
+    site = SimulatedGateways(seed, gateways=gateways, routers=routers)
     site.run(10)
     return site
 

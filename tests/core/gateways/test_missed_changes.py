@@ -8,7 +8,7 @@ from itertools import permutations
 import pytest
 from tests.core.gateways.histories import SEEDS, impaired_s, longest_duplicate_s
 from tests.core.gateways.missed_changes import run_history
-from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
+from tests.core.gateways.simulation import FOREIGN, Faults, Router, SimulatedGateways
 
 from ovenbird.model.lenient_json import to_json
 from ovenbird.plan.gateway_host.announcing.schedule import Announcement
@@ -47,7 +47,7 @@ def test_generated_history(seed):
 @pytest.mark.parametrize("fault", ["tunnels", "reboot"])
 @pytest.mark.parametrize("no_centrals", [False, True])
 def test_gateway_that_returns_without_sb_gives_way_for_as_long_as_its_successor_lives(loss, fault, no_centrals):
-    site, cut_off = Site(0, routers=BOTH_KINDS), Faults(**{loss: ("g1",)})
+    site, cut_off = SimulatedGateways(0, routers=BOTH_KINDS), Faults(**{loss: ("g1",)})
     site.run(20, cut_off)
     site.run(8, replace(cut_off, **({"off": ("g1",)} if fault == "reboot" else {"cuts": isolated(site, "g1")})))
     cut_off = replace(cut_off, no_centrals=no_centrals)
@@ -59,7 +59,7 @@ def test_gateway_that_returns_without_sb_gives_way_for_as_long_as_its_successor_
 
 @losses
 def test_standby_without_sb_does_not_take_over_from_a_drained_gateway_that_is_switched_off(loss):
-    site, cut_off = Site(0, gateways=3), Faults(**{loss: ("g2",)})
+    site, cut_off = SimulatedGateways(0, gateways=3), Faults(**{loss: ("g2",)})
     samples = site.run(22, cut_off)
     site.drain("g1")
     samples += site.run(10)
@@ -70,7 +70,7 @@ def test_standby_without_sb_does_not_take_over_from_a_drained_gateway_that_is_sw
 @losses
 @pytest.mark.parametrize("changes_controller", [False, True])
 def test_move_that_is_not_claimed_is_undone(loss, changes_controller):
-    site, cut_off = Site(0, routers=BOTH_KINDS), Faults(**{loss: ("g2",)})
+    site, cut_off = SimulatedGateways(0, routers=BOTH_KINDS), Faults(**{loss: ("g2",)})
     site.run(1, cut_off)
     samples = site.run(3, replace(cut_off, no_carrier=("g1",)))
     if changes_controller:
@@ -83,7 +83,7 @@ def test_move_that_is_not_claimed_is_undone(loss, changes_controller):
 
 @losses
 def test_drain_moves_nothing_to_a_gateway_that_has_just_lost_sb(loss):
-    site = Site(0, routers=BOTH_KINDS)
+    site = SimulatedGateways(0, routers=BOTH_KINDS)
     site.run(1, Faults(**{loss: ("g2",)}))
     site.drain("g1")
     assert (impaired_s(site.run(60)), served_by(site)) == (0, {"g1"})
@@ -91,7 +91,7 @@ def test_drain_moves_nothing_to_a_gateway_that_has_just_lost_sb(loss):
 
 @pytest.mark.parametrize("changes_controller", [False, True])
 def test_routers_return_for_a_host_that_was_down_while_they_failed_over(changes_controller):
-    site, cut_off = Site(0, routers=BOTH_KINDS), Faults(no_management=("n1",))
+    site, cut_off = SimulatedGateways(0, routers=BOTH_KINDS), Faults(no_management=("n1",))
     site.run(30, cut_off)
     site.run(12, replace(cut_off, cuts=isolated(site, "g1", "n1")))
     assert site.sb.orders["r"][0] == "g2"
@@ -102,7 +102,7 @@ def test_routers_return_for_a_host_that_was_down_while_they_failed_over(changes_
 
 
 def test_router_returns_to_a_gateway_without_sb_for_that_gateways_own_workloads():
-    site, cut_off = Site(0, routers={"r": Router(("g1", "n1"))}), Faults(no_management=("g1",))
+    site, cut_off = SimulatedGateways(0, routers={"r": Router(("g1", "n1"))}), Faults(no_management=("g1",))
     site.run(30, cut_off)
     site.run(12, replace(cut_off, cuts=isolated(site, "g1")))
     assert impaired_s(site.run(90, cut_off)) < 6
@@ -110,7 +110,7 @@ def test_router_returns_to_a_gateway_without_sb_for_that_gateways_own_workloads(
 
 
 def test_host_that_only_reconnects_late_moves_no_router():
-    site = Site(0, routers=BOTH_KINDS)
+    site = SimulatedGateways(0, routers=BOTH_KINDS)
     site.run(40, Faults(cuts=isolated(site, "g1", "n1"), no_management=("g1", "n1")))
     site.run(8, Faults(no_management=("n1",)))
     site.run(20, Faults())
@@ -119,7 +119,7 @@ def test_host_that_only_reconnects_late_moves_no_router():
 
 @pytest.mark.parametrize("lost", ["n1", "g1"])
 def test_forced_drain_waits_for_no_host_and_is_not_undone(lost):
-    site = Site(0, routers=BOTH_KINDS)
+    site = SimulatedGateways(0, routers=BOTH_KINDS)
     site.run(30, Faults(no_management=(lost,)))
     site.drain("g1")
     site.run(10)
@@ -134,7 +134,7 @@ def test_forced_drain_waits_for_no_host_and_is_not_undone(lost):
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("loss", [0.2, 0.5])
 def test_compute_host_with_a_full_link_moves_no_router(seed, loss):
-    site = Site(seed, move_on_loss=False)
+    site = SimulatedGateways(seed, move_on_loss=False)
     site.run(90, Faults(underlay={"n1": loss}))
     assert site.promotions == []
 
@@ -165,7 +165,7 @@ def test_gateway_does_not_give_way_to_priorities_that_may_be_older(sender):
 
 
 def test_planned_move_is_undone_if_the_new_gateway_loses_sb_after_the_round_trip():
-    site = Site(0, routers={"r": Router(kind="manual")})
+    site = SimulatedGateways(0, routers={"r": Router(kind="manual")})
     site.move("r", "g2")
     for _ in range(100):
         if site.handover is None:

@@ -4,7 +4,7 @@ from itertools import permutations
 
 import pytest
 from tests.core.gateways.histories import seeded
-from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
+from tests.core.gateways.simulation import FOREIGN, Faults, Router, SimulatedGateways
 
 from ovenbird.plan.gateways.values import Cause
 
@@ -26,7 +26,7 @@ def assert_unmoved(site, steps):
 @pytest.mark.parametrize("gateways", [2, 3])
 @pytest.mark.parametrize("has_one_network", [True, False])
 def test_pauses_of_the_underlay_leave_each_router_where_it_was(seed, routers, gateways, has_one_network):
-    site = Site(seed, gateways=gateways, routers=routers, move_on_loss=False)
+    site = SimulatedGateways(seed, gateways=gateways, routers=routers, move_on_loss=False)
     pause = Faults(cuts=tuple(permutations(site.chassis, 2)), no_reports=has_one_network)
     assert_unmoved(site, [step for seconds in (1, 2, 2, 4) for step in ((seconds, pause), (8, Faults()))])
 
@@ -36,13 +36,13 @@ def test_pauses_of_the_underlay_leave_each_router_where_it_was(seed, routers, ga
 @layouts
 @pytest.mark.parametrize("full", [Faults(uplink={"g1": 0.2}), Faults(under_load=0.15), Faults(large_inbound={"g1": 1})])
 def test_full_link_moves_nothing_by_default(seed, routers, full):
-    site = Site(seed, routers=routers, move_on_loss=False)
+    site = SimulatedGateways(seed, routers=routers, move_on_loss=False)
     assert_unmoved(site, [(10, Faults()), (45, full)])
 
 
 @seeded
 def test_move_for_partial_loss_is_a_planned_one(seed):
-    site = Site(seed)
+    site = SimulatedGateways(seed)
     site.run(10)
     moves = []
     for _ in range(400):

@@ -21,7 +21,7 @@ from tests.core.gateways.histories import (
     run_history,
     seeded,
 )
-from tests.core.gateways.simulation import FOREIGN, Faults, Router, Site
+from tests.core.gateways.simulation import FOREIGN, Faults, Router, SimulatedGateways
 
 from ovenbird.model.reports.facts import State
 from ovenbird.plan.gateway_host.forwarding import decision as forwarding
@@ -58,7 +58,7 @@ def most_per_second(times_s):
     ],
 )
 def test_router_moves_once_to_the_gateway_that_forwards(seed, faults, hops, within_s):
-    site = Site(seed, hops=hops)
+    site = SimulatedGateways(seed, hops=hops)
     assert 0 < impaired_s(site.run(within_s + 15, faults)) <= within_s
     assert targets(site) == ["g2"]
 
@@ -71,7 +71,7 @@ def test_router_moves_once_to_the_gateway_that_forwards(seed, faults, hops, with
     + [Faults(underlay={"n1": 0.03}), Faults(uplink={"g1": 0.1, "g2": 0.1}), Faults(off=("n1",))],
 )
 def test_what_all_gateways_share_moves_nothing(seed, faults):
-    site = Site(seed, hops=1 + seed % 3)
+    site = SimulatedGateways(seed, hops=1 + seed % 3)
     site.run(10, EVERY_PROBE)
     for _ in range(200):
         site.run(0.2, faults)
@@ -83,7 +83,7 @@ def test_what_all_gateways_share_moves_nothing(seed, faults):
 @pytest.mark.parametrize("seed", [4, 96, 220])
 def test_policer_that_answers_only_one_gateway_fails_no_check(seed):
     """Its rate is that of one gateway's probes. In these runs, that gateway gets every reply at first."""
-    site = Site(seed, hops=1 + seed % 3)
+    site = SimulatedGateways(seed, hops=1 + seed % 3)
     site.run(2 + seed % 7 / 5, EVERY_PROBE)
     for _ in range(200):
         site.run(0.05, Faults(arp_per_s=5))
@@ -93,7 +93,7 @@ def test_policer_that_answers_only_one_gateway_fails_no_check(seed):
 @seeded
 @pytest.mark.parametrize("down_s", [1, 5, 15])
 def test_outage_of_the_upstream_router_moves_nothing_and_causes_no_flood(seed, down_s):
-    site = Site(seed, hops=21)
+    site = SimulatedGateways(seed, hops=21)
     site.arp_s.clear()
     site.run(5, EVERY_PROBE)
     assert most_per_second(site.arp_s["g1"]) <= 8
@@ -105,7 +105,7 @@ def test_outage_of_the_upstream_router_moves_nothing_and_causes_no_flood(seed, d
 
 @seeded
 def test_failure_behind_a_policer_is_still_found(seed):
-    site = Site(seed)
+    site = SimulatedGateways(seed)
     site.run(10, EVERY_PROBE)
     site.run(40, Faults(arp_per_s=5))
     assert impaired_s(site.run(20, Faults(arp_per_s=5, uplink={"g1": 1}))) < 10
@@ -113,7 +113,7 @@ def test_failure_behind_a_policer_is_still_found(seed):
 
 @seeded
 def test_moves_stop_if_the_loss_follows_the_router(seed):
-    site = Site(seed)
+    site = SimulatedGateways(seed)
     site.run(240, Faults(under_load=0.3))
     assert 1 <= len(site.promotions) <= 2
     site.run(3, Faults(no_carrier=site.sb.orders["r"][:1]))
@@ -123,7 +123,7 @@ def test_moves_stop_if_the_loss_follows_the_router(seed):
 @seeded
 @pytest.mark.parametrize("gateways", [2, 3])
 def test_gateways_yield_in_turn_without_a_controller(seed, gateways):
-    site = Site(seed, gateways=gateways, routers=BOTH_KINDS)
+    site = SimulatedGateways(seed, gateways=gateways, routers=BOTH_KINDS)
     alone = Faults(no_centrals=True)
     site.run(5, alone)
     assert impaired_s(site.run(6, replace(alone, no_carrier=("g1",)))) <= 3
@@ -137,7 +137,7 @@ def test_gateways_yield_in_turn_without_a_controller(seed, gateways):
 @pytest.mark.parametrize("routers", [BOTH_KINDS, ON_GATEWAYS], ids=["compute hosts", "two hosts"])
 @pytest.mark.parametrize("no_centrals", [False, True])
 def test_power_loss_costs_about_a_second_also_without_the_central_hosts(seed, routers, no_centrals):
-    site = Site(seed, routers=routers)
+    site = SimulatedGateways(seed, routers=routers)
     site.run(5, Faults(no_centrals=no_centrals))
     assert 0 < impaired_s(site.run(15, Faults(off=("g1",), no_centrals=no_centrals))) < 1.5
 
@@ -153,7 +153,7 @@ def test_power_loss_costs_about_a_second_also_without_the_central_hosts(seed, ro
     ],
 )
 def test_drained_gateway_is_the_last_resort(seed, faults):
-    site = Site(seed, routers={"r": Router(("n1", "g2")), "f": Router(kind=FOREIGN)})  # g2 cannot yield
+    site = SimulatedGateways(seed, routers={"r": Router(("n1", "g2")), "f": Router(kind=FOREIGN)})  # g2 cannot yield
     site.drain("g1")
     assert impaired_s(site.run(5)) == 0
     assert 0 < impaired_s(site.run(30, faults)) <= 3
@@ -163,7 +163,7 @@ def test_drained_gateway_is_the_last_resort(seed, faults):
 
 @seeded
 def test_routers_fail_back_a_minute_after_the_uplink_has_returned(seed):
-    site = Site(seed, routers=BOTH_KINDS)
+    site = SimulatedGateways(seed, routers=BOTH_KINDS)
     site.run(100, Faults(no_carrier=("g1",)))
     samples = site.run(59, Faults())
     assert site.answering("r") == site.answering("f") == {"g2"}
@@ -179,7 +179,7 @@ def test_routers_fail_back_a_minute_after_the_uplink_has_returned(seed):
     [Faults(), Faults(no_ovn_controller=("g1",)), Faults(no_agent=("g1",)), Faults(not_joined=("g1",))],
 )
 def test_what_leaves_the_flows_alone_costs_no_packet(seed, routers, faults):
-    site = Site(seed, routers=routers)
+    site = SimulatedGateways(seed, routers=routers)
     samples = site.run(30, faults)
     site.change_controller()
     samples += site.run(90, Faults())
@@ -190,7 +190,7 @@ def test_what_leaves_the_flows_alone_costs_no_packet(seed, routers, faults):
 def test_simulation_sets_every_field_of_both_snapshots():
     """A field that is never set hides the rules that read it."""
     fields_set = set()
-    pair, site = Site(0, routers=ON_GATEWAYS), Site(0)
+    pair, site = SimulatedGateways(0, routers=ON_GATEWAYS), SimulatedGateways(0)
     pair.fields_set = site.fields_set = fields_set
     pair.run(2, Faults(majority_age_s=1, not_joined=("g2",)))
     site.move("r", "g2")
@@ -233,7 +233,7 @@ def test_deciding_only_for_what_has_changed_gives_the_same_result(seed):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_routers_leave_five_percent_loss_within_45_s_and_do_not_return_while_it_lasts(seed):
-    site = Site(seed, routers={"a": Router(), "b": Router(), "f": Router(kind=FOREIGN)})
+    site = SimulatedGateways(seed, routers={"a": Router(), "b": Router(), "f": Router(kind=FOREIGN)})
     site.run(10, EVERY_PROBE)
     site.run(45, Faults(uplink={"g1": 0.05}))
     assert set(site.claims.values()) == {"g2"}
@@ -243,7 +243,7 @@ def test_routers_leave_five_percent_loss_within_45_s_and_do_not_return_while_it_
 
 @pytest.mark.parametrize("seed", range(6))
 def test_routers_leave_their_last_resort_only_when_the_isolated_gateway_forwards_again(seed):
-    site = Site(seed, routers=BOTH_KINDS)
+    site = SimulatedGateways(seed, routers=BOTH_KINDS)
     site.drain("g2")
     cuts = tuple(pair for pair in permutations(site.chassis, 2) if "g1" in pair)
     site.run(10, Faults(cuts=cuts))
@@ -258,7 +258,7 @@ def isolated(site, gateway):
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("known_for_s", [0, 30])
 def test_drain_waits_for_a_host_that_has_lost_the_central_hosts(seed, known_for_s):
-    site = Site(seed, routers=BOTH_KINDS)
+    site = SimulatedGateways(seed, routers=BOTH_KINDS)
     samples = site.run(4 + known_for_s, Faults(no_management=("n1",)))
     site.drain("g1")
     samples += site.run(40)
@@ -270,7 +270,7 @@ def test_drain_waits_for_a_host_that_has_lost_the_central_hosts(seed, known_for_
 
 @pytest.mark.parametrize("faults", [Faults(no_agent=("n1",)), Faults(no_agent=("g1",)), Faults(off=("n1",))])
 def test_drain_does_not_wait_for_a_stopped_agent_or_a_dead_host(faults):
-    site = Site(0, routers=BOTH_KINDS)
+    site = SimulatedGateways(0, routers=BOTH_KINDS)
     site.run(30, faults)
     site.drain("g1")
     site.run(3)
@@ -280,7 +280,7 @@ def test_drain_does_not_wait_for_a_stopped_agent_or_a_dead_host(faults):
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("fault", ["off", "no_carrier"])
 def test_gateway_that_fails_and_returns_strands_no_host_without_the_central_hosts(seed, fault):
-    site = Site(seed, routers={"r": Router(kind="manual"), "f": Router(kind=FOREIGN)})
+    site = SimulatedGateways(seed, routers={"r": Router(kind="manual"), "f": Router(kind=FOREIGN)})
     cut_off = Faults(no_management=("n1",))
     site.run(4, cut_off)
     site.run(30, replace(cut_off, **{fault: ("g1",)}))
@@ -291,7 +291,7 @@ def test_gateway_that_fails_and_returns_strands_no_host_without_the_central_host
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("off", [(), ("g3",)])
 def test_gateway_whose_tunnels_return_without_the_databases_holds_back_none_of_its_own_routers(seed, off):
-    site = Site(seed, gateways=3)
+    site = SimulatedGateways(seed, gateways=3)
     alone = Faults(no_centrals=True, off=off)
     site.run(10, alone)
     site.run(15, replace(alone, cuts=isolated(site, "g1")))
@@ -304,7 +304,7 @@ def test_gateway_whose_tunnels_return_without_the_databases_holds_back_none_of_i
 
 @pytest.mark.parametrize("seed", range(6))
 def test_gateway_whose_priority_was_lowered_while_it_was_cut_off_does_not_answer_when_it_returns(seed):
-    site = Site(seed, routers=BOTH_KINDS)
+    site = SimulatedGateways(seed, routers=BOTH_KINDS)
     site.run(15, Faults(cuts=isolated(site, "g1"), no_management=("g1",)))
     samples = site.run(2.5, Faults(no_management=("g1",))) + site.run(10, Faults())
     assert {gateway for sample in samples for gateway in sample.answering["r"]} == {"g2"}
@@ -312,7 +312,7 @@ def test_gateway_whose_priority_was_lowered_while_it_was_cut_off_does_not_answer
 
 @pytest.mark.parametrize("seed", range(4))
 def test_router_leaves_a_gateway_with_a_cut_tunnel_for_one_that_is_out_of_its_group(seed):
-    site = Site(seed)
+    site = SimulatedGateways(seed)
     apart = (("g1", "g2"), ("g2", "g1"))
     site.run(15, Faults(cuts=apart))
     assert site.sb.orders["r"] == ("g1",)
@@ -322,7 +322,7 @@ def test_router_leaves_a_gateway_with_a_cut_tunnel_for_one_that_is_out_of_its_gr
 @pytest.mark.parametrize("trouble", ["drain", "loss"])
 @pytest.mark.parametrize("off", [(), ("g1",)], ids=["first gateway", "behind a dead one"])
 def test_router_that_still_forwards_stays_for_a_host_that_has_lost_the_central_hosts(trouble, off):
-    site = Site(0, gateways=3)
+    site = SimulatedGateways(0, gateways=3)
     site.run(1, Faults(no_management=("n1",)))
     cut_off = Faults(no_management=("n1",), off=off)
     site.run(20 if off else 1, cut_off)
@@ -337,14 +337,14 @@ def test_router_that_still_forwards_stays_for_a_host_that_has_lost_the_central_h
 
 @pytest.mark.parametrize("second", ["n2", "g2"])
 def test_router_does_not_go_back_for_one_host_if_another_one_could_not_follow(second):
-    site = Site(0, routers={"r": Router(kind="manual")})
+    site = SimulatedGateways(0, routers={"r": Router(kind="manual")})
     site.run(30, Faults(no_management=("n1",)))
     site.run(20, Faults(no_management=("n1",), uplink={"g1": 1}))
     site.run(120, Faults(no_management=("n1", second)))
     assert site.answering("r") == {"g2"}
 
 
-class SlowSite(Site):
+class SlowSite(SimulatedGateways):
     """Its compute hosts confirm each nb_cfg only after several seconds, and never at about the same time."""
 
     def _snapshot(self):
@@ -368,7 +368,7 @@ def test_drain_begins_although_the_hosts_are_slow_to_confirm():
 
 
 def test_returned_gateway_takes_over_although_its_only_other_peer_is_dead():
-    site = Site(0, gateways=3, routers={"r": Router(("g2",))})
+    site = SimulatedGateways(0, gateways=3, routers={"r": Router(("g2",))})
     site.run(20, Faults(off=("g3",)))
     site.run(20, Faults(off=("g3", "g1")))
     site.run(4, Faults(off=("g3",)))
@@ -376,7 +376,7 @@ def test_returned_gateway_takes_over_although_its_only_other_peer_is_dead():
 
 
 def test_requested_move_that_waits_for_its_turn_outlasts_a_short_stall_of_a_host():
-    site = Site(0, routers=dict.fromkeys("ab", Router(kind="manual")))
+    site = SimulatedGateways(0, routers=dict.fromkeys("ab", Router(kind="manual")))
     site.move("a", "g2")
     site.move("b", "g1")
     for _ in range(100):
@@ -389,7 +389,7 @@ def test_requested_move_that_waits_for_its_turn_outlasts_a_short_stall_of_a_host
 
 
 def test_drain_behind_a_dead_gateway_moves_nothing_to_one_without_a_carrier():
-    site = Site(0, gateways=3, routers={"r": Router(kind="preempt")})
+    site = SimulatedGateways(0, gateways=3, routers={"r": Router(kind="preempt")})
     site.run(20, Faults(off=("g1",)))
     silent = Faults(off=("g1",), no_agent=("g2",))
     site.run(20, silent)

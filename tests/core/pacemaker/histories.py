@@ -96,7 +96,7 @@ class Machine:
         return self.runs and self.acts and self.has_lease and not self.disk.is_damaged
 
 
-class Site:
+class SimulatedHosts:
     """It begins healthy, with h1 active. Without a witness, both hosts of a partition keep their quorum."""
 
     checks_files = True
@@ -124,7 +124,7 @@ class Site:
         self.snapshots = {"far": far, "near": {name: host.disk for name, host in self.hosts.items()}}
         self.run(2)
 
-    def after(self, step: Step) -> Site:
+    def after(self, step: Step) -> SimulatedHosts:
         site = copy.copy(self)
         site.hosts = {name: copy.copy(host) for name, host in self.hosts.items()}
         site.pending, site.blind = dict(self.pending), dict(self.blind)
@@ -423,12 +423,12 @@ class Site:
             raise Violation("a single fault has lost an acknowledged change")
 
 
-def steps_of(site: Site, faults: Sequence[str], rounds: Sequence[int]) -> list[Step]:
+def steps_of(site: SimulatedHosts, faults: Sequence[str], rounds: Sequence[int]) -> list[Step]:
     targets = [(fault, name) for fault in faults for name in ([""] if fault in EVENTS else site.hosts)]
     return [(*target, count) for target, count in product(targets, rounds)]
 
 
-def violations(site: Site, steps: Sequence[Step], depth: int, before: tuple[Step, ...] = ()) -> Iterator[str]:
+def violations(site: SimulatedHosts, steps: Sequence[Step], depth: int, before: tuple[Step, ...] = ()) -> Iterator[str]:
     """Yield a description of each history of up to `depth` steps that breaks a promise."""
     for step in steps:
         history = (*before, step)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from tests.core.pacemaker import histories
-from tests.core.pacemaker.histories import EVENTS, FAULTS, SETTLED, Site, steps_of, violations
+from tests.core.pacemaker.histories import EVENTS, FAULTS, SETTLED, SimulatedHosts, steps_of, violations
 
 from ovenbird.plan.databases import terms
 from ovenbird.plan.pacemaker import promotion
@@ -23,7 +23,7 @@ ROUNDS = (0, 1, SETTLED)
     ],
 )
 def test_every_history_keeps_the_acknowledged_changes_or_archives_them(hosts, has_witness, depth, rounds):
-    site = Site(hosts, has_witness=has_witness)
+    site = SimulatedHosts(hosts, has_witness=has_witness)
     assert len(site.acknowledged) > 10
     assert next(violations(site, steps_of(site, FAULTS + EVENTS, rounds), depth), None) is None
 
@@ -49,7 +49,7 @@ REMOVED_FIXES = {
     "standby-that-has-stopped-replicating": ([ASYNCHRONOUS, without(Bar)], "cut_replication power", "promoted without"),
     "switchover-to-a-slow-standby": ([ASYNCHRONOUS], "cut_replication switch_over", "promoted without"),
     "failover-before-replication": ([ASYNCHRONOUS], "partition", "promoted without"),
-    "damaged-file-stays-active": ([(Site, "checks_files", False)], "damage", "without an archive|lost"),
+    "damaged-file-stays-active": ([(SimulatedHosts, "checks_files", False)], "damage", "without an archive|lost"),
     "barred-standby-without-agent": (
         [(histories, "is_superseded", lambda *_: False)],
         "stop_agent cut_replication power",
@@ -78,7 +78,7 @@ REMOVED_FIXES = {
 
 @pytest.mark.parametrize(("patches", "faults", "finding"), REMOVED_FIXES.values(), ids=REMOVED_FIXES)
 def test_search_finds_the_fault_when_its_fix_is_removed(monkeypatch, patches, faults, finding):
-    site = Site()
+    site = SimulatedHosts()
     for patch in patches:
         monkeypatch.setattr(*patch)
     found = violations(site, steps_of(site, faults.split(), ROUNDS), depth=3)

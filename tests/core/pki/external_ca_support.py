@@ -22,14 +22,14 @@ def named(text: str) -> x509.Name:
 
 
 @dataclass(frozen=True)
-class Site:
+class ExternalAuthorities:
     """A root CA, and an intermediate CA that it issued."""
 
     root: str
     intermediate: str
 
 
-def site(*, days: int = 900, ca: bool = True, key: object = RSA_KEY) -> Site:
+def site(*, days: int = 900, ca: bool = True, key: object = RSA_KEY) -> ExternalAuthorities:
     root = ec.generate_private_key(ec.SECP256R1())
 
     def certified(subject: str, public: object, ends: timedelta, *, ca: bool) -> str:
@@ -49,4 +49,4 @@ def site(*, days: int = 900, ca: bool = True, key: object = RSA_KEY) -> Site:
         return found.public_bytes(PEM).decode()
 
     own = certified("Root", root.public_key(), timedelta(days=3000), ca=True)
-    return Site(own, certified("Network", key.public_key(), timedelta(days=days), ca=ca))
+    return ExternalAuthorities(own, certified("Network", key.public_key(), timedelta(days=days), ca=ca))

@@ -19,7 +19,7 @@ GATEWAYS, COMPUTES = ("g1", "g2"), ("n1", "n2")
 HOLD_DOWN_S = 10.0
 
 
-class Site:
+class TunnelMesh:
     """Hosts whose reports follow from the tunnels that are cut. Each has a target."""
 
     def __init__(self, gateways=GATEWAYS, computes=COMPUTES, *, has_bfd: bool = True) -> None:
@@ -28,7 +28,9 @@ class Site:
         self.reports: dict[str, HostFacts] = {}
         self.paths, self.now_s = Paths(), 0.0
 
-    def report(self, cuts: Collection[set[str]] = (), *, without: Collection[str] = (), probes: bool = False) -> Site:
+    def report(
+        self, cuts: Collection[set[str]] = (), *, without: Collection[str] = (), probes: bool = False
+    ) -> TunnelMesh:
         """Let all hosts report but those in `without`. With `probes`, the tunnel probes have noticed the cuts."""
         for name in set(self.names) - set(without):
             lost = tuple(peer for peer in self.names if {name, peer} in cuts)
@@ -37,7 +39,7 @@ class Site:
             self.reports[name] = HostFacts(bfd=sessions, tunnels=TunnelsReport(silent=lost if probes else ()))
         return self.wait(0)
 
-    def wait(self, duration_s: float) -> Site:
+    def wait(self, duration_s: float) -> TunnelMesh:
         self.now_s += duration_s
         hosts = Hosts(
             reports=self.reports, gateways=self.gateways, answering=self.answering, with_targets=frozenset(self.names)
@@ -55,7 +57,7 @@ class Site:
 @pytest.mark.parametrize("host", ["n1", "g1"])
 @pytest.mark.parametrize("is_off", [False, True])
 def test_only_the_isolated_host_is_avoided(host: str, is_off: bool) -> None:
-    site, active = Site().report(), "g2"
+    site, active = TunnelMesh().report(), "g2"
     site.report(site.isolating(host), without=[host] if is_off else [])
     assert not site.wait(CONFIRM_S / 2).avoided(active), "a flap is not enough"
     assert site.wait(CONFIRM_S / 2).avoided(active) == {host}
@@ -63,12 +65,12 @@ def test_only_the_isolated_host_is_avoided(host: str, is_off: bool) -> None:
 
 @pytest.mark.parametrize("without", [[], ["g1"]], ids=["it has noticed", "it has not"])
 def test_isolated_gateway_that_stays_active_is_no_witness_and_others_do_not_judge_for_it(without: list[str]) -> None:
-    site = Site().report()
+    site = TunnelMesh().report()
     assert site.report(site.isolating("g1"), without=without).wait(CONFIRM_S).avoided("g1") == set()
 
 
 def test_gateways_whose_rack_is_cut_off_exclude_nothing_at_the_start_or_the_end() -> None:
-    site, active = Site(computes=("n1", "n2", "n3")).report(), "g1"
+    site, active = TunnelMesh(computes=("n1", "n2", "n3")).report(), "g1"
     cuts = [{gateway, host} for host in ("n1", "n2", "n3") for gateway in GATEWAYS]
     for count, duration_s in ((2, 0.3), (4, 0.3), (6, 8), (4, 1.5), (2, 1.5), (0, 20)):
         assert not site.report(cuts[:count]).wait(duration_s).avoided(active)
@@ -76,7 +78,7 @@ def test_gateways_whose_rack_is_cut_off_exclude_nothing_at_the_start_or_the_end(
 
 
 def test_host_returns_after_the_hold_down_which_an_outage_of_the_database_extends() -> None:
-    site = Site().report()
+    site = TunnelMesh().report()
     site.report(site.isolating("n1")).wait(CONFIRM_S)
     site.reports = {}
     assert site.wait(2 * HOLD_DOWN_S).avoided() == {"n1"}
@@ -86,40 +88,40 @@ def test_host_returns_after_the_hold_down_which_an_outage_of_the_database_extend
 
 
 def test_cut_to_one_gateway_counts_only_where_that_gateway_is_active() -> None:
-    site = Site().report().report([{"g1", "n1"}]).wait(CONFIRM_S)
+    site = TunnelMesh().report().report([{"g1", "n1"}]).wait(CONFIRM_S)
     assert (site.avoided("g1"), site.avoided("g2")) == ({"n1"}, set())
 
 
 def test_last_reports_from_a_rack_without_power_do_not_vouch_for_it() -> None:
-    site = Site().report()
+    site = TunnelMesh().report()
     assert site.report(site.isolating("g2", "n2"), without=["g2", "n2"]).wait(CONFIRM_S).avoided() == {"g2", "n2"}
 
 
 def test_survivor_of_two_hosts_is_believed() -> None:
-    assert Site(computes=()).report().report([{"g1", "g2"}], without=["g2"]).wait(CONFIRM_S).avoided() == {"g2"}
+    assert TunnelMesh(computes=()).report().report([{"g1", "g2"}], without=["g2"]).wait(CONFIRM_S).avoided() == {"g2"}
 
 
 def test_missing_heartbeat_is_no_evidence() -> None:
-    site = Site().report()
+    site = TunnelMesh().report()
     del site.reports["n1"], site.reports["g2"]
     assert not site.wait(60).paths.last_broken_s
 
 
 def test_new_bfd_session_is_down_without_a_fault() -> None:
-    site = Site()
+    site = TunnelMesh()
     assert not site.report(site.isolating("n1")).wait(60).paths.last_broken_s
     assert site.report(site.isolating("n1"), probes=True).avoided() == {"n1"}, "as a new controller learns of a fault"
 
 
 def test_probes_decide_without_bfd_unless_the_host_cannot_answer_them() -> None:
-    site = Site(("g1",), ("n1", "n2", "n3"), has_bfd=False)
+    site = TunnelMesh(("g1",), ("n1", "n2", "n3"), has_bfd=False)
     assert site.report(site.isolating("n1"), probes=True).avoided() == {"n1"}
     site.answering -= {"n1"}
     assert not site.wait(HOLD_DOWN_S).avoided()
 
 
 def test_bfd_that_is_up_outweighs_lost_probes() -> None:
-    site = Site().report()
+    site = TunnelMesh().report()
     for name in GATEWAYS:
         site.reports[name] = replace(site.reports[name], tunnels=TunnelsReport(silent=("n1",)))
     assert not site.wait(60).paths.last_broken_s

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually
 
@@ -35,7 +35,7 @@ except Exception as error:
 
 
 async def test_single_central_host_enables_tls_and_keeps_its_data(tmp_path: Path) -> None:
-    site = Site(tmp_path, cluster_of(1))
+    site = CentralHosts(tmp_path, cluster_of(1))
     layout = site.layout("c1")
 
     def ask(*words: str, given: str = "") -> Done:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import Site
+from tests.daemons.site import CentralHosts
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.host.switch.database import DATABASE, TABLES, tunnel_interfaces, workload_interfaces
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.daemons
 class Switch:
     """One host with all its daemons, on which an operator runs ovs-vsctl."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: CentralHosts) -> None:
         self.site = site
 
     def vsctl(self, *words: str) -> str:
@@ -41,7 +41,7 @@ class Switch:
 def switch(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Switch]:
     roles = frozenset({Role.CENTRAL, Role.COMPUTE})
     cluster = Cluster(name="site", hosts=(Host(name=NAME, address="127.8.0.1", roles=roles),), datapath="system")
-    site = Site(Path(tmp_path_factory.mktemp("s")), cluster)
+    site = CentralHosts(Path(tmp_path_factory.mktemp("s")), cluster)
     try:
         site.start()
         eventually_sync((site.layout(NAME).ovn_run / "ovn-controller.pid").exists, within_s=READY_S)

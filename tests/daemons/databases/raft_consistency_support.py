@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from tests.daemons.hosts.moved_support import ask
-from tests.daemons.site import Site
+from tests.daemons.site import CentralHosts
 from tests.waiting import eventually
 
 from ovenbird.model.cluster import Database
@@ -16,7 +16,7 @@ NO_ROW = "00000000-0000-4000-8000-000000000001"
 WITHIN_S = 60
 
 
-async def wait_for_status(site: Site, text: str, on: str = "c1") -> str:
+async def wait_for_status(site: CentralHosts, text: str, on: str = "c1") -> str:
     """Wait until the output of `ovenbird status` contains the text, and return the output."""
 
     def matching_output() -> str:
@@ -34,18 +34,18 @@ def printed_recovery(status: str) -> list[str]:
     return found[1].split()
 
 
-def run_on(site: Site, host: str, command: list[str]) -> str:
+def run_on(site: CentralHosts, host: str, command: list[str]) -> str:
     words = (str(Path(sys.prefix, "bin/ovenbird")), *command, "--root", str(site.layout(host).root), "--node", host)
     done = subprocess.run(site.enter(*words), capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def archived(site: Site, database: Database) -> set[str]:
+def archived(site: CentralHosts, database: Database) -> set[str]:
     files = {host: site.layout(host).database_file(database) for host in HOSTS}
     return {host for host, file in files.items() if any(file.parent.glob(f"{file.name}.re*"))}
 
 
-async def declare(site: Site, name: str, number: int) -> None:
+async def declare(site: CentralHosts, name: str, number: int) -> None:
     text = f"{{kind: Network, name: {name}, spec: {{cidr: 10.{number}.0.0/24}}}}"
     await eventually(lambda: ask(site, "apply", "-f", "-", given=text).status == 0, within_s=WITHIN_S, every_s=0.5)

@@ -5,13 +5,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.daemons.site import Site
+from tests.daemons.site import CentralHosts
 
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
 
 
-def recover(site: Site, name: str, *words: str) -> dict:
+def recover(site: CentralHosts, name: str, *words: str) -> dict:
     """Run the recovery command on a host, and return its JSON result or error."""
     command = [
         str(Path(sys.prefix, "bin/ovenbird")),
@@ -27,7 +27,7 @@ def recover(site: Site, name: str, *words: str) -> dict:
     return json.loads(done.stdout)
 
 
-async def switches(site: Site, name: str) -> list[str]:
+async def switches(site: CentralHosts, name: str) -> list[str]:
     """Return the names of the logical switches in a host's NB member."""
     remote = f"unix:{site.layout(name).database_run(Database.NB)}.sock"
     async with Client(Database.NB.value, [remote], leader_only=False) as client:
@@ -37,7 +37,7 @@ async def switches(site: Site, name: str) -> list[str]:
         return [row["name"] for row in (await client.transact(txn, timeout_s=10)).rows(0)]
 
 
-async def add_switch(site: Site, name: str) -> None:
+async def add_switch(site: CentralHosts, name: str) -> None:
     remotes = [f"unix:{site.layout(host.name).database_run(Database.NB)}.sock" for host in site.cluster.hosts]
     async with Client(Database.NB.value, remotes) as client:
         await client.wait_connected(timeout_s=10)

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import DAEMONS, Site, cluster_of
+from tests.daemons.site import DAEMONS, CentralHosts, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.client.client import Client as Api
@@ -24,27 +24,27 @@ WHOLE_WITHIN_S = 20
 
 
 @pytest.fixture
-def sites() -> Iterator[list[Site]]:
+def sites() -> Iterator[list[CentralHosts]]:
     """Collects the sites that a test creates, and always stops them."""
-    made: list[Site] = []
+    made: list[CentralHosts] = []
     yield made
     for site in made:
         site.power_cut()
 
 
 @pytest.fixture
-def site(tmp_path: Path, sites: list[Site]) -> Site:
+def site(tmp_path: Path, sites: list[CentralHosts]) -> CentralHosts:
     """Three central hosts, none of them started."""
-    sites.append(Site(tmp_path, cluster_of(3)))
+    sites.append(CentralHosts(tmp_path, cluster_of(3)))
     return sites[0]
 
 
-def unix_remote(site: Site, name: str) -> str:
+def unix_remote(site: CentralHosts, name: str) -> str:
     return f"unix:{site.layout(name).database_run(Database.OVENBIRD)}.sock"
 
 
 @pytest.mark.parametrize("round_number", [0, *(pytest.param(number, marks=pytest.mark.long) for number in (1, 2))])
-async def test_members_started_at_once_form_one_cluster_per_database(site: Site, round_number: int):
+async def test_members_started_at_once_form_one_cluster_per_database(site: CentralHosts, round_number: int):
     names = ["c1", "c2", "c3"]
     random.Random(round_number).shuffle(names)
     site.start(*names)
@@ -57,7 +57,7 @@ async def test_members_started_at_once_form_one_cluster_per_database(site: Site,
     assert site.layout("c1").bootstrap_flag.with_name("bootstrap.done").exists()
 
 
-async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: Site):
+async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: CentralHosts):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     before = {database: await site.cids(database) for database in Database}
@@ -79,7 +79,7 @@ async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: Site):
 
 
 @pytest.mark.long
-async def test_second_bootstrap_permission_does_not_create_a_second_cluster(site: Site):
+async def test_second_bootstrap_permission_does_not_create_a_second_cluster(site: CentralHosts):
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "database.ready")) == 3, within_s=WHOLE_WITHIN_S)
     site.layout("c2").bootstrap_flag.touch()
@@ -91,9 +91,9 @@ async def test_second_bootstrap_permission_does_not_create_a_second_cluster(site
 
 
 async def test_nothing_is_created_without_bootstrap_permission_and_the_reason_is_logged(
-    tmp_path: Path, sites: list[Site]
+    tmp_path: Path, sites: list[CentralHosts]
 ):
-    site = Site(tmp_path, cluster_of(3), permitted=())
+    site = CentralHosts(tmp_path, cluster_of(3), permitted=())
     sites.append(site)
     site.start()
     await eventually(lambda: len(site.events("c3", "database.waiting")) == 3, within_s=WHOLE_WITHIN_S)
@@ -101,9 +101,9 @@ async def test_nothing_is_created_without_bootstrap_permission_and_the_reason_is
     assert not any(site.layout(name).database_file(Database.NB).exists() for name in ("c1", "c2", "c3"))
 
 
-async def test_unreachable_host_blocks_cluster_creation(tmp_path: Path, sites: list[Site]):
+async def test_unreachable_host_blocks_cluster_creation(tmp_path: Path, sites: list[CentralHosts]):
     away = Host(name="c3", address="192.0.2.3", roles=frozenset({Role.CENTRAL}))
-    site = Site(tmp_path, Cluster(name="site", hosts=(*cluster_of(2).hosts, away)))
+    site = CentralHosts(tmp_path, Cluster(name="site", hosts=(*cluster_of(2).hosts, away)))
     sites.append(site)
     site.start("c1")
     waiting = await eventually(lambda: site.events("c1", "database.waiting"), within_s=WHOLE_WITHIN_S)
@@ -112,7 +112,7 @@ async def test_unreachable_host_blocks_cluster_creation(tmp_path: Path, sites: l
 
 
 @pytest.mark.long
-async def test_pending_apply_reports_unknown_outcome_when_the_agent_stops(site: Site):
+async def test_pending_apply_reports_unknown_outcome_when_the_agent_stops(site: CentralHosts):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     api = Api([site.layout("c1").api_socket])
@@ -136,7 +136,7 @@ async def test_pending_apply_reports_unknown_outcome_when_the_agent_stops(site: 
     subprocess.run(site.enter("kill", "-CONT", *servers), check=True, timeout=5)
 
 
-async def test_daemons_outlive_the_agent_and_are_adopted(site: Site):
+async def test_daemons_outlive_the_agent_and_are_adopted(site: CentralHosts):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     await eventually(lambda: set(site.pids("c1")) == set(DAEMONS), within_s=WHOLE_WITHIN_S)
@@ -149,7 +149,7 @@ async def test_daemons_outlive_the_agent_and_are_adopted(site: Site):
     assert len(site.events("c1", "daemon.started")) == len(DAEMONS)
 
 
-async def test_killed_daemon_is_restarted_and_the_others_keep_running(site: Site):
+async def test_killed_daemon_is_restarted_and_the_others_keep_running(site: CentralHosts):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     await eventually(lambda: set(site.pids("c1")) == set(DAEMONS), within_s=WHOLE_WITHIN_S)
@@ -165,7 +165,7 @@ async def test_killed_daemon_is_restarted_and_the_others_keep_running(site: Site
 
 
 @pytest.mark.long
-async def test_host_that_shuts_down_never_takes_the_northd_lock_again(site: Site):
+async def test_host_that_shuts_down_never_takes_the_northd_lock_again(site: CentralHosts):
     """The other instances are paused, so the lock stays free for as long as they could take to reconnect."""
 
     async def northd(name: str, command: str = "status") -> str:
@@ -199,7 +199,7 @@ async def test_host_that_shuts_down_never_takes_the_northd_lock_again(site: Site
 
 
 @pytest.mark.long
-async def test_a_changed_election_timer_reaches_every_member(site: Site):
+async def test_a_changed_election_timer_reaches_every_member(site: CentralHosts):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     longer = Cluster(name="site", hosts=site.cluster.hosts, election_timer_ms=3000)
@@ -215,7 +215,7 @@ async def test_a_changed_election_timer_reaches_every_member(site: Site):
     await eventually(all_changed, within_s=25)
 
 
-async def test_each_host_reports_itself(site: Site):
+async def test_each_host_reports_itself(site: CentralHosts):
     site.start()
     async with Client("Ovenbird", [unix_remote(site, "c1")], leader_only=False) as client:
         await client.wait_connected(timeout_s=WHOLE_WITHIN_S)
@@ -243,12 +243,12 @@ async def test_each_host_reports_itself(site: Site):
         await eventually(quiet, within_s=30)
 
 
-def run_agent(site: Site, node: str) -> subprocess.CompletedProcess[str]:
+def run_agent(site: CentralHosts, node: str) -> subprocess.CompletedProcess[str]:
     argv = [*site.agent_argv("c1")[:-1], node]
     return subprocess.run(site.enter(*argv), capture_output=True, text=True, timeout=20, check=False)
 
 
-def test_host_missing_from_the_configuration_refuses_to_start(site: Site):
+def test_host_missing_from_the_configuration_refuses_to_start(site: CentralHosts):
     refused = run_agent(site, "stranger")
     assert refused.returncode == 2
     assert "stranger" in refused.stderr
@@ -256,7 +256,7 @@ def test_host_missing_from_the_configuration_refuses_to_start(site: Site):
 
 
 @pytest.mark.long
-async def test_a_second_agent_on_a_host_refuses_to_start(site: Site):
+async def test_a_second_agent_on_a_host_refuses_to_start(site: CentralHosts):
     site.start("c1")
     await eventually(lambda: site.events("c1", "agent.started"), within_s=10)
     refused = run_agent(site, "c1")
@@ -265,9 +265,9 @@ async def test_a_second_agent_on_a_host_refuses_to_start(site: Site):
 
 
 @pytest.mark.long
-def test_a_host_without_its_address_refuses_to_start(tmp_path: Path, sites: list[Site]):
+def test_a_host_without_its_address_refuses_to_start(tmp_path: Path, sites: list[CentralHosts]):
     hosts = (Host(name="c1", address="192.0.2.1", roles=frozenset({Role.CENTRAL})), *cluster_of(3).hosts[1:])
-    site = Site(tmp_path, Cluster(name="site", hosts=hosts))
+    site = CentralHosts(tmp_path, Cluster(name="site", hosts=hosts))
     sites.append(site)
     refused = run_agent(site, "c1")
     assert refused.returncode == 3
@@ -276,7 +276,7 @@ def test_a_host_without_its_address_refuses_to_start(tmp_path: Path, sites: list
     assert not site.layout("c1").database_file(Database.NB).exists()
 
 
-async def test_servers_use_the_configured_allocator(site: Site):
+async def test_servers_use_the_configured_allocator(site: CentralHosts):
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "database.ready")) == 3, within_s=WHOLE_WITHIN_S)
     loaded = allocator.environment().get("LD_PRELOAD", "libc.so")

@@ -13,7 +13,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually
 
@@ -33,8 +33,8 @@ NOTES = {
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    made = Site(tmp_path, cluster_of(3))
+def site(tmp_path: Path) -> Iterator[CentralHosts]:
+    made = CentralHosts(tmp_path, cluster_of(3))
     yield made
     made.power_cut()
 
@@ -43,7 +43,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 class Centrals:
     """Adapts the site to the interface that the drills' writer expects."""
 
-    site: Site
+    site: CentralHosts
 
     @property
     def nodes(self) -> dict[str, SimpleNamespace]:
@@ -58,7 +58,7 @@ def longest_ms(acknowledged_ns: list[int]) -> float:
     return max(after - before for before, after in pairwise(sorted(acknowledged_ns))) / 1e6
 
 
-async def write_raw(site: Site, database: Database, times: list[int]) -> None:
+async def write_raw(site: CentralHosts, database: Database, times: list[int]) -> None:
     """Write to the leader every 10 ms, and reconnect at the same interval."""
     remotes = [f"unix:{site.layout(name).database_run(database)}.sock" for name in NAMES]
     patience = Backoff(first_ms=10, cap_ms=10)
@@ -85,7 +85,7 @@ class Written:
 
 
 @asynccontextmanager
-async def written(site: Site) -> AsyncIterator[Written]:
+async def written(site: CentralHosts) -> AsyncIterator[Written]:
     """Write continuously through the APIs and directly to the databases."""
     found, writer = Written(), Writer(Centrals(site), per_s=30)
     tasks = [asyncio.create_task(write_raw(site, database, found.times[database.short])) for database in Database]
@@ -102,11 +102,11 @@ async def written(site: Site) -> AsyncIterator[Written]:
     found.acknowledged = {write.object for write in acknowledged}
 
 
-async def ask(site: Site, host: str, *words: str) -> Done:
+async def ask(site: CentralHosts, host: str, *words: str) -> Done:
     return await asyncio.to_thread(ovenbird, *words, server=site.layout(host).api_socket)
 
 
-async def leaders(site: Site) -> dict[str, str]:
+async def leaders(site: CentralHosts) -> dict[str, str]:
     found = {}
     for database in Database:
         for name in NAMES:
@@ -116,7 +116,7 @@ async def leaders(site: Site) -> dict[str, str]:
     return found
 
 
-async def test_leadership_transfers_and_restarts_lose_no_writes(site: Site) -> None:
+async def test_leadership_transfers_and_restarts_lose_no_writes(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     declared = f"{{kind: Network, name: {NETWORK}, spec: {{cidr: {CIDR}}}}}"
@@ -143,11 +143,11 @@ async def test_leadership_transfers_and_restarts_lose_no_writes(site: Site) -> N
     print({name: round(longest_ms(times)) for name, times in found.times.items()})  # noqa: T201
 
 
-def all_agents_report(site: Site) -> bool:
+def all_agents_report(site: CentralHosts) -> bool:
     """Whether c2's API is up and has reports from all agents."""
     status = ovenbird("status", "-o", "json", server=site.layout("c2").api_socket).json
     return len(status.get("northd", {"standbys": ()})["standbys"]) == len(NAMES) - 1
 
 
-def ovenbird_apply(site: Site, declared: str) -> bool:
+def ovenbird_apply(site: CentralHosts, declared: str) -> bool:
     return ovenbird("apply", "-f", "-", server=site.layout("c1").api_socket, given=declared).status == 0

@@ -20,7 +20,7 @@ from tests.daemons.databases.raft_consistency_support import (
 from tests.daemons.databases.raft_members_support import end
 from tests.daemons.databases.raft_recovery_support import add_switch, recover, switches
 from tests.daemons.hosts.moved_support import ask, leader, trading_pair
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.raft_file import framed, records_in
 from tests.waiting import eventually
 
@@ -33,8 +33,8 @@ pytestmark = [pytest.mark.daemons, pytest.mark.timeout(300), pytest.mark.long]
 
 
 @pytest.fixture
-async def site(tmp_path: Path) -> AsyncIterator[Site]:
-    made = Site(tmp_path, cluster_of(3))
+async def site(tmp_path: Path) -> AsyncIterator[CentralHosts]:
+    made = CentralHosts(tmp_path, cluster_of(3))
     try:
         made.start()
         await eventually(made.is_whole, within_s=WITHIN_S)
@@ -43,7 +43,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         made.power_cut()
 
 
-async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, is_last: bool = False) -> None:
+async def corrupt_log(site: CentralHosts, database: Database, table: str, *hosts: str, is_last: bool = False) -> None:
     """Make the log entry that created `skipped` also delete a nonexistent row, with valid checksums."""
     files = [site.layout(host).database_file(database) for host in hosts]
     await eventually(lambda: all(b'"skipped"' in file.read_bytes() for file in files), within_s=WITHIN_S)
@@ -59,11 +59,11 @@ async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, i
     site.start(*hosts)
 
 
-async def control(site: Site, host: str, *words: str) -> str:
+async def control(site: CentralHosts, host: str, *words: str) -> str:
     return await unixctl(f"{site.layout(host).database_run(Database.NB)}.ctl", *words, timeout_s=10)
 
 
-async def test_inconsistent_member_is_reported_and_replaced_even_after_compaction(site: Site) -> None:
+async def test_inconsistent_member_is_reported_and_replaced_even_after_compaction(site: CentralHosts) -> None:
     await add_switch(site, "skipped")
     await corrupt_log(site, Database.NB, "Logical_Switch", "c3")
     assert "replaced automatically" in await wait_for_status(site, "nb on c3 is inconsistent")
@@ -83,7 +83,7 @@ async def test_inconsistent_member_is_reported_and_replaced_even_after_compactio
     assert archived(site, Database.NB) == {"c3"}
 
 
-async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
+async def test_inconsistent_leader_transfers_leadership(site: CentralHosts) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "later")
     bad = max(await trading_pair(site, Database.NB))
@@ -105,7 +105,7 @@ async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
     await add_switch(site, "taken")
 
 
-async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: Site) -> None:
+async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: CentralHosts) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "kept")
     began_s = time.monotonic()
@@ -126,7 +126,7 @@ async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: S
     assert epoch < len(HOSTS) * (time.monotonic() - began_s), "rejected controllers retried without a delay"
 
 
-async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster(site: Site) -> None:
+async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster(site: CentralHosts) -> None:
     await declare(site, "skipped", 1)
     await corrupt_log(site, Database.OVENBIRD, "Object", "c2", "c3")
     await wait_for_status(site, "is inconsistent", on="c3")
@@ -141,7 +141,7 @@ async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster
         await eventually(lambda: ask(site, "get", "network", name, on="c3").status == 0, within_s=WITHIN_S)  # noqa: B023
 
 
-async def test_recovery_works_without_host_reports_when_all_members_skipped_the_last_change(site: Site) -> None:
+async def test_recovery_works_without_host_reports_when_all_members_skipped_the_last_change(site: CentralHosts) -> None:
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)
     await corrupt_log(site, Database.OVENBIRD, "Object", *HOSTS, is_last=True)

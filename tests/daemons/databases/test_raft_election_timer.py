@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import DAEMONS, Site, cluster_of
+from tests.daemons.site import DAEMONS, CentralHosts, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.central.raft import election_timer
@@ -40,14 +40,14 @@ kill -CONT $0
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    made = Site(tmp_path, cluster_of(1))
+def site(tmp_path: Path) -> Iterator[CentralHosts]:
+    made = CentralHosts(tmp_path, cluster_of(1))
     yield made
     made.power_cut()
 
 
 async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    site: CentralHosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     site.start()
     await eventually(site.is_whole, within_s=30)
@@ -84,7 +84,7 @@ async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
         await asyncio.gather(tending, return_exceptions=True)
 
 
-async def test_frozen_server_gets_a_long_timer_only_after_the_second_time(site: Site) -> None:
+async def test_frozen_server_gets_a_long_timer_only_after_the_second_time(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=30)
     layout, pid = site.layout("c1"), site.pids("c1")[DAEMONS[2]]
@@ -115,7 +115,7 @@ async def test_frozen_server_gets_a_long_timer_only_after_the_second_time(site: 
 
 
 async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp_path: Path) -> None:
-    site = Site(tmp_path, cluster_of(3))
+    site = CentralHosts(tmp_path, cluster_of(3))
 
     async def southbound(name: str) -> RaftStatus:
         status = await site.status(name, Database.SB)
@@ -173,7 +173,7 @@ async def test_member_that_joins_or_returns_changes_neither_timer_nor_leader(tmp
 
 
 async def test_timer_does_not_outrun_a_slow_follower(tmp_path: Path) -> None:
-    site = Site(tmp_path, cluster_of(3))
+    site = CentralHosts(tmp_path, cluster_of(3))
 
     async def timer_ms(name):
         return (await site.status(name, Database.SB)).election_timer_ms
@@ -199,12 +199,12 @@ async def test_timer_does_not_outrun_a_slow_follower(tmp_path: Path) -> None:
         site.power_cut()
 
 
-async def _has_role(site: Site, name: str, role: str) -> bool:
+async def _has_role(site: CentralHosts, name: str, role: str) -> bool:
     status = await site.status(name, Database.SB)
     return status is not None and status.role == role
 
 
-async def _write_much(site: Site) -> None:
+async def _write_much(site: CentralHosts) -> None:
     remote = f"unix:{site.layout('c1').database_run(Database.OVENBIRD)}.sock"
     async with Client(Database.OVENBIRD.value, [remote]) as client:
         await client.wait_connected(timeout_s=30)
@@ -213,7 +213,7 @@ async def _write_much(site: Site) -> None:
         await client.transact(txn, timeout_s=30)
 
 
-async def _has_northd_probe(site: Site, interval_ms: str) -> bool:
+async def _has_northd_probe(site: CentralHosts, interval_ms: str) -> bool:
     async with Client(Database.NB.value, [f"unix:{site.layout('c1').database_run(Database.NB)}.sock"]) as client:
         await client.wait_connected(timeout_s=30)
         txn = Transaction()
@@ -222,12 +222,12 @@ async def _has_northd_probe(site: Site, interval_ms: str) -> bool:
     return bool(row["options"].get("northd_probe_interval") == interval_ms)
 
 
-async def _has_members(site: Site, name: str, count: int) -> bool:
+async def _has_members(site: CentralHosts, name: str, count: int) -> bool:
     statuses = [await site.status(name, database) for database in Database]
     return all(status is not None and status.is_serving and len(status.members) == count for status in statuses)
 
 
-async def _no_long_timer(site: Site, name: str) -> bool:
+async def _no_long_timer(site: CentralHosts, name: str) -> bool:
     """A busy machine may double the timer once or twice; the size of the log would make it 16 s."""
     return all(event["to_ms"] < 16_000 for event in site.events(name, "election_timer.changed"))
 

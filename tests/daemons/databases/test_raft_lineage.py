@@ -24,7 +24,7 @@ from tests.daemons.databases.raft_consistency_support import (
 from tests.daemons.databases.raft_members_support import end
 from tests.daemons.databases.raft_recovery_support import add_switch, recover, switches
 from tests.daemons.hosts.moved_support import ask
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually
 
@@ -41,8 +41,8 @@ EVERY_DATABASE = sorted(database.value for database in Database)
 
 
 @pytest.fixture
-async def site(tmp_path: Path) -> AsyncIterator[Site]:
-    made = Site(tmp_path, cluster_of(3))
+async def site(tmp_path: Path) -> AsyncIterator[CentralHosts]:
+    made = CentralHosts(tmp_path, cluster_of(3))
     try:
         made.start()
         await eventually(made.is_whole, within_s=WITHIN_S)
@@ -53,15 +53,15 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         made.power_cut()
 
 
-def sockets(site: Site, database: Database, hosts: Sequence[str]) -> list[str]:
+def sockets(site: CentralHosts, database: Database, hosts: Sequence[str]) -> list[str]:
     return [f"unix:{site.layout(host).database_run(database)}.sock" for host in hosts]
 
 
-def client_of(site: Site, database: Database, *hosts: str) -> Client:
+def client_of(site: CentralHosts, database: Database, *hosts: str) -> Client:
     return Client(database.value, sockets(site, database, hosts), leader_only=False)
 
 
-async def rows(site: Site, host: str, database: Database, table: str, *columns: str) -> list[Any]:
+async def rows(site: CentralHosts, host: str, database: Database, table: str, *columns: str) -> list[Any]:
     try:
         async with client_of(site, database, host) as client:
             await client.wait_connected(timeout_s=5)
@@ -72,7 +72,7 @@ async def rows(site: Site, host: str, database: Database, table: str, *columns: 
         raise AssertionError(str(error)) from error
 
 
-async def write_everywhere(site: Site, name: str, number: int, *, seen_on: str) -> None:
+async def write_everywhere(site: CentralHosts, name: str, number: int, *, seen_on: str) -> None:
     """Change all three databases: declare a network, and add a switch of another system, which ovn-northd copies."""
 
     async def is_in_southbound() -> bool:
@@ -85,7 +85,7 @@ async def write_everywhere(site: Site, name: str, number: int, *, seen_on: str) 
     await eventually(is_in_southbound, within_s=WITHIN_S, every_s=0.5)
 
 
-def take_snapshot(site: Site, host: str) -> Path:
+def take_snapshot(site: CentralHosts, host: str) -> Path:
     """Copy a running host's disk."""
     root = site.layout(host).root
     signal_servers(site, host, "STOP")
@@ -94,32 +94,32 @@ def take_snapshot(site: Site, host: str) -> Path:
     return root / "snapshot"
 
 
-def revert(site: Site, host: str, snapshot: Path) -> None:
+def revert(site: CentralHosts, host: str, snapshot: Path) -> None:
     shutil.rmtree(site.layout(host).root / "var/lib")
     shutil.copytree(snapshot, site.layout(host).root / "var/lib")
 
 
-def committed(site: Site, host: str, database: Database) -> int:
+def committed(site: CentralHosts, host: str, database: Database) -> int:
     log = RaftLog(site.layout(host).database_file(database))
     log.advance()
     return log.committed
 
 
-def signal_servers(site: Site, host: str, name: str) -> None:
+def signal_servers(site: CentralHosts, host: str, name: str) -> None:
     """Freeze or resume a host's database servers."""
     servers = [str(pid) for path, pid in site.pids(host).items() if path.endswith("db.pid")]
     subprocess.run(site.enter("kill", f"-{name}", *servers), check=True, timeout=10)
 
 
-async def have_leaders(site: Site, host: str) -> bool:
+async def have_leaders(site: CentralHosts, host: str) -> bool:
     return all([(status := await site.status(host, database)) and status.is_serving for database in Database])
 
 
-async def terms(site: Site, host: str) -> list[int]:
+async def terms(site: CentralHosts, host: str) -> list[int]:
     return [status.term if (status := await site.status(host, database)) else 0 for database in Database]
 
 
-async def raise_terms(site: Site, host: str, above: list[int]) -> None:
+async def raise_terms(site: CentralHosts, host: str, above: list[int]) -> None:
     """Wait for the elections that a host without peers keeps starting. Its agent would postpone them."""
 
     async def are_higher() -> bool:
@@ -136,7 +136,7 @@ async def raise_terms(site: Site, host: str, above: list[int]) -> None:
     site.start(host)
 
 
-async def raise_terms_by_transfers(site: Site) -> None:
+async def raise_terms_by_transfers(site: CentralHosts) -> None:
     """Raise the terms of c1 and c2, which the pre-vote does not let a lone member do.
 
     Each term adds an entry. Those must be beyond the end of the log that c2 will write after its revert, because Raft
@@ -160,7 +160,7 @@ async def raise_terms_by_transfers(site: Site) -> None:
         await eventually(partial(transfer_until, database, least), within_s=WITHIN_S, every_s=0.2)
 
 
-async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = False) -> None:
+async def lose_changes(site: CentralHosts, *, freeze: bool = False, c1_can_win: bool = False) -> None:
     """c1 and c2 acknowledge changes. Then c1 goes away, and c2, reverted, elects a leader with c3.
 
     The side with the later term has the log that Raft prefers.
@@ -196,7 +196,7 @@ async def lose_changes(site: Site, *, freeze: bool = False, c1_can_win: bool = F
         assert min(ahead) > 0, "the elections of c2 and c3 have used up the lead of c1"
 
 
-async def reported_losses(site: Site, on: str = "c2") -> dict[str, dict[str, Any]]:
+async def reported_losses(site: CentralHosts, on: str = "c2") -> dict[str, dict[str, Any]]:
     """Wait for the losses of NB and of the desired state, and return them by database."""
 
     def both() -> dict[str, dict[str, Any]]:
@@ -208,13 +208,13 @@ async def reported_losses(site: Site, on: str = "c2") -> dict[str, dict[str, Any
     return await eventually(both, within_s=WITHIN_S, every_s=1)
 
 
-def show(site: Site, loss: dict[str, Any], *words: str) -> str:
+def show(site: CentralHosts, loss: dict[str, Any], *words: str) -> str:
     done = ask(site, "db", "lost", loss["id"], "--root", str(site.layout(loss["host"]).root), *words)
     assert done.status == 0, done.err
     return done.out
 
 
-def assert_named(site: Site, losses: dict[str, dict[str, Any]]) -> None:
+def assert_named(site: CentralHosts, losses: dict[str, dict[str, Any]]) -> None:
     declared, northbound = (json.loads(show(site, losses[name], "-o", "json")) for name in ("ovenbird", "nb"))
     assert list(declared["revisions"].values()) == [["Network/lost"], ["Network/doomed"], ["Network/old"]]
     assert (declared["deleted"], declared["requests"], declared["is_partial"]) == (["Network/doomed"], [], False)
@@ -222,7 +222,7 @@ def assert_named(site: Site, losses: dict[str, dict[str, Any]]) -> None:
     assert b"foreign-lost" in Path(northbound["archive"]).read_bytes()
 
 
-async def assert_members_agree(site: Site, *foreign: str) -> None:
+async def assert_members_agree(site: CentralHosts, *foreign: str) -> None:
     await eventually(site.is_whole, within_s=WITHIN_S)
     await wait_for_status(site, "HEALTHY")
     for host in HOSTS:
@@ -232,11 +232,11 @@ async def assert_members_agree(site: Site, *foreign: str) -> None:
         assert sorted(name for name in names if name.startswith("foreign")) == sorted(foreign)
 
 
-def events_of(site: Site, host: str, event: str) -> list[str]:
+def events_of(site: CentralHosts, host: str, event: str) -> list[str]:
     return sorted({one["database"] for one in site.events(host, event)})
 
 
-async def test_lost_changes_are_reported_until_acknowledged_and_can_be_applied_again(site: Site) -> None:
+async def test_lost_changes_are_reported_until_acknowledged_and_can_be_applied_again(site: CentralHosts) -> None:
     await lose_changes(site)
     site.start("c1")
     losses = await reported_losses(site)
@@ -267,7 +267,7 @@ async def test_lost_changes_are_reported_until_acknowledged_and_can_be_applied_a
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 async def test_member_that_kept_running_is_replaced_and_its_clients_resynchronize(
-    site: Site, is_compacted: bool
+    site: CentralHosts, is_compacted: bool
 ) -> None:
     """A leader that has compacted its log overwrites the member's file, and with it the evidence."""
     async with client_of(site, Database.NB, "c1") as pinned, Replica(pinned, {"Logical_Switch": ["name"]}) as replica:
@@ -286,7 +286,7 @@ async def test_member_that_kept_running_is_replaced_and_its_clients_resynchroniz
     await eventually(lambda: file.read_bytes().count(b'"cksum"') == 2, within_s=WITHIN_S)  # the reload's conversion
 
 
-async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: Site) -> None:
+async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: CentralHosts) -> None:
     async def resume(host: str, last_id: str) -> list[Any]:
         async with client_of(site, Database.NB, host) as client:
             await client.wait_connected(timeout_s=WITHIN_S)
@@ -304,7 +304,7 @@ async def test_after_a_reload_no_member_sends_a_client_only_the_changes(site: Si
     assert [(await resume(host, last_id))[0] for host in HOSTS] == [False] * len(HOSTS)
 
 
-async def replace_log_of_c3(site: Site) -> None:
+async def replace_log_of_c3(site: CentralHosts) -> None:
     """Let c1 return as the leader. The agents are frozen, because their own writes could make members inconsistent."""
     await lose_changes(site, freeze=True, c1_can_win=True)
     signal_agents(site, signal.SIGSTOP)
@@ -313,32 +313,34 @@ async def replace_log_of_c3(site: Site) -> None:
     await eventually(lambda: has_replaced_entries(site, "c3"), within_s=WITHIN_S)
 
 
-def has_replaced_entries(site: Site, host: str) -> bool:
+def has_replaced_entries(site: CentralHosts, host: str) -> bool:
     logs = [RaftLog(site.layout(host).database_file(database)) for database in Database]
     for log in logs:
         log.advance()
     return all(log.replaced_at for log in logs)
 
 
-def signal_agents(site: Site, number: signal.Signals, hosts: Sequence[str] = HOSTS) -> None:
+def signal_agents(site: CentralHosts, number: signal.Signals, hosts: Sequence[str] = HOSTS) -> None:
     for host in hosts:
         os.kill(site.agent_pid(host), number)
 
 
-def continue_agents(site: Site, hosts: Sequence[str]) -> None:
+def continue_agents(site: CentralHosts, hosts: Sequence[str]) -> None:
     signal_agents(site, signal.SIGCONT, hosts)
     for host in hosts:  # nsenter stops when its child does
         site.agents[host].send_signal(signal.SIGCONT)
 
 
-def resume_agents(site: Site) -> None:
+def resume_agents(site: CentralHosts) -> None:
     """Resume them without the servers that have diverged, so that nothing is written through those."""
     for host in ("c2", "c3"):
         signal_servers(site, host, "KILL")
     continue_agents(site, HOSTS)
 
 
-async def test_write_through_a_member_with_a_replaced_log_is_reported_and_named_by_the_recovery(site: Site) -> None:
+async def test_write_through_a_member_with_a_replaced_log_is_reported_and_named_by_the_recovery(
+    site: CentralHosts,
+) -> None:
     """ovsdb-server commits it, although no member can apply it once all have the leader's entries."""
     await replace_log_of_c3(site)
     async with client_of(site, Database.NB, "c3") as client:
@@ -354,7 +356,9 @@ async def test_write_through_a_member_with_a_replaced_log_is_reported_and_named_
     await add_switch(site, "new")
 
 
-async def test_returning_member_that_wins_the_election_and_replaces_the_entries_of_the_majority(site: Site) -> None:
+async def test_returning_member_that_wins_the_election_and_replaces_the_entries_of_the_majority(
+    site: CentralHosts,
+) -> None:
     await replace_log_of_c3(site)
     member = await site.status("c3", Database.SB)
     # The leader's entries may not apply to the diverged content, and the agent may notice that first.
@@ -378,7 +382,7 @@ async def test_returning_member_that_wins_the_election_and_replaces_the_entries_
     await declare(site, "new", 5)
 
 
-async def add_entries(site: Site, database: Database, count: int, *hosts: str) -> None:
+async def add_entries(site: CentralHosts, database: Database, count: int, *hosts: str) -> None:
     table, column = {
         Database.NB: ("NB_Global", "external_ids"),
         Database.SB: ("SB_Global", "external_ids"),
@@ -393,7 +397,7 @@ async def add_entries(site: Site, database: Database, count: int, *hosts: str) -
             await client.transact(txn)
 
 
-async def outgrow_and_compact(site: Site) -> None:
+async def outgrow_and_compact(site: CentralHosts) -> None:
     for database in (Database.NB, Database.OVENBIRD):
         behind = max(0, committed(site, "c1", database) - committed(site, "c2", database))
         await add_entries(site, database, behind + 10, "c2", "c3")
@@ -402,7 +406,7 @@ async def outgrow_and_compact(site: Site) -> None:
             await unixctl(control, "ovsdb-server/compact", database.value, timeout_s=WITHIN_S)
 
 
-async def test_changes_that_a_recovery_left_behind_are_reported_when_their_host_returns(site: Site) -> None:
+async def test_changes_that_a_recovery_left_behind_are_reported_when_their_host_returns(site: CentralHosts) -> None:
     end(site, "c3")
     await eventually(lambda: have_leaders(site, "c1"), within_s=WITHIN_S)
     await write_everywhere(site, "lost", 3, seen_on="c1")
@@ -418,7 +422,7 @@ async def test_changes_that_a_recovery_left_behind_are_reported_when_their_host_
 
 
 @pytest.mark.parametrize("how", ["reverted disk", "old files", "truncated files"])
-async def test_member_that_is_older_than_its_last_run_does_not_vote(site: Site, how: str) -> None:
+async def test_member_that_is_older_than_its_last_run_does_not_vote(site: CentralHosts, how: str) -> None:
     snapshot = take_snapshot(site, "c2")
     layout = site.layout("c2")
     files = {database: layout.database_file(database) for database in Database}
@@ -462,7 +466,7 @@ async def test_member_that_is_older_than_its_last_run_does_not_vote(site: Site, 
     assert ask(site, "db", "lost", "-o", "json").json["losses"] == []
 
 
-async def test_lag_elections_compaction_and_a_power_cut_are_not_differences(site: Site) -> None:
+async def test_lag_elections_compaction_and_a_power_cut_are_not_differences(site: CentralHosts) -> None:
     end(site, "c1")
     await eventually(lambda: have_leaders(site, "c2"), within_s=WITHIN_S)
     await write_everywhere(site, "missed", 3, seen_on="c2")

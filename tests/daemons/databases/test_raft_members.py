@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.databases.raft_members_support import end, lose_disk, members
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.raft_file import framed, records_in
 from tests.waiting import eventually
 
@@ -22,31 +22,31 @@ WHOLE_WITHIN_S = 20
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(tmp_path: Path) -> Iterator[CentralHosts]:
     """Three central hosts, none of them started."""
-    made = Site(tmp_path, cluster_of(3))
+    made = CentralHosts(tmp_path, cluster_of(3))
     yield made
     made.power_cut()
 
 
 @pytest.fixture
-def sites() -> Iterator[list[Site]]:
+def sites() -> Iterator[list[CentralHosts]]:
     """Collects the sites that a test creates, and stops them all."""
-    made: list[Site] = []
+    made: list[CentralHosts] = []
     yield made
     for each in made:
         each.power_cut()
 
 
 @pytest.fixture
-def four(tmp_path: Path) -> Iterator[Site]:
+def four(tmp_path: Path) -> Iterator[CentralHosts]:
     """Four central hosts, none of them started."""
-    made = Site(tmp_path, cluster_of(4))
+    made = CentralHosts(tmp_path, cluster_of(4))
     yield made
     made.power_cut()
 
 
-def kick(site: Site, name: str, database: Database, sid: str) -> None:
+def kick(site: CentralHosts, name: str, database: Database, sid: str) -> None:
     """Remove a member, as `ovenbird host remove` does."""
     control = f"{site.layout(name).database_run(database)}.ctl"
     words = ["ovs-appctl", "-T", "5", "-t", control, "cluster/kick", database.value, sid]
@@ -54,7 +54,7 @@ def kick(site: Site, name: str, database: Database, sid: str) -> None:
 
 
 @pytest.mark.long
-async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Site) -> None:
+async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     before = {database: await site.cids(database) for database in Database}
@@ -85,8 +85,8 @@ async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Sit
 
 
 @pytest.mark.long
-async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, sites: list[Site]) -> None:
-    site = Site(tmp_path, replace(cluster_of(3), election_timer_ms=64_000))  # as for a large database
+async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, sites: list[CentralHosts]) -> None:
+    site = CentralHosts(tmp_path, replace(cluster_of(3), election_timer_ms=64_000))  # as for a large database
     sites.append(site)
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
@@ -100,7 +100,7 @@ async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, si
 
 
 @pytest.mark.long
-async def test_join_that_was_interrupted_after_the_snapshot_starts_again_without_an_error(site: Site) -> None:
+async def test_join_that_was_interrupted_after_the_snapshot_starts_again_without_an_error(site: CentralHosts) -> None:
     def run(*words: str) -> str:
         return subprocess.run(site.enter(*words), check=True, timeout=30, capture_output=True, text=True).stdout
 
@@ -131,7 +131,7 @@ async def test_join_that_was_interrupted_after_the_snapshot_starts_again_without
 
 
 @pytest.mark.long
-async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: Site) -> None:
+async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     end(site, "c3")
@@ -148,7 +148,7 @@ async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: 
 
 
 @pytest.mark.long
-async def test_central_host_whose_running_member_was_removed_rejoins(site: Site) -> None:
+async def test_central_host_whose_running_member_was_removed_rejoins(site: CentralHosts) -> None:
     """That happens if a host gets the role central back before its agent has seen the removal."""
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
@@ -161,7 +161,7 @@ async def test_central_host_whose_running_member_was_removed_rejoins(site: Site)
 
 
 @pytest.mark.long
-async def test_dead_member_missing_from_all_cluster_files_is_removed_automatically(site: Site) -> None:
+async def test_dead_member_missing_from_all_cluster_files_is_removed_automatically(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     end(site, "c3")
@@ -177,7 +177,7 @@ async def test_dead_member_missing_from_all_cluster_files_is_removed_automatical
 
 
 @pytest.mark.long
-async def test_host_joins_while_another_is_unresponsive(four: Site) -> None:
+async def test_host_joins_while_another_is_unresponsive(four: CentralHosts) -> None:
     async def count(wanted: int, *names: str) -> bool:
         return [list((await members(four, name)).values()) for name in names] == [[wanted] * 3] * len(names)
 
@@ -194,7 +194,7 @@ async def test_host_joins_while_another_is_unresponsive(four: Site) -> None:
 
 
 @pytest.mark.long
-async def test_host_rejoins_although_the_member_list_is_unavailable_at_first(site: Site) -> None:
+async def test_host_rejoins_although_the_member_list_is_unavailable_at_first(site: CentralHosts) -> None:
     def waits() -> list[str]:
         return [one["reason"] for one in site.events("c1", "database.waiting") if "former member" in one["reason"]]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.daemons.databases.raft_members_support import end, lose_disk, members
 from tests.daemons.databases.raft_recovery_support import add_switch, recover, switches
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.central.backups.backups import Backups
@@ -21,13 +21,13 @@ pytestmark = [pytest.mark.daemons, pytest.mark.timeout(300)]
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    made = Site(tmp_path, cluster_of(3))
+def site(tmp_path: Path) -> Iterator[CentralHosts]:
+    made = CentralHosts(tmp_path, cluster_of(3))
     yield made
     made.power_cut()
 
 
-async def test_recovery_from_one_of_three_hosts(site: Site) -> None:
+async def test_recovery_from_one_of_three_hosts(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=20)
     await add_switch(site, "kept")
@@ -61,7 +61,7 @@ async def test_recovery_from_one_of_three_hosts(site: Site) -> None:
 
 
 @pytest.mark.long
-async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(site: Site) -> None:
+async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(site: CentralHosts) -> None:
     site.start()
     await eventually(site.is_whole, within_s=20)
     end(site, "c2")
@@ -92,7 +92,9 @@ async def test_excluded_hosts_that_return_together_never_serve_the_old_cluster(s
 
 
 @pytest.mark.long
-async def test_old_disk_rejoins_after_the_host_of_the_recovery_was_reinstalled(site: Site, tmp_path: Path) -> None:
+async def test_old_disk_rejoins_after_the_host_of_the_recovery_was_reinstalled(
+    site: CentralHosts, tmp_path: Path
+) -> None:
     site.start()
     await eventually(site.is_whole, within_s=20)
     for name in ("c1", "c2", "c3"):

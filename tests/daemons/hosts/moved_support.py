@@ -1,6 +1,6 @@
 """What `test_moved.py` shares with other tests."""
 
-from tests.daemons.site import Site
+from tests.daemons.site import CentralHosts
 from tests.interfaces.command import Done, ovenbird
 from tests.waiting import eventually
 
@@ -8,16 +8,16 @@ from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import unixctl
 
 
-def ask(site: Site, *words: str, given: str = "", on: str = "c1") -> Done:
+def ask(site: CentralHosts, *words: str, given: str = "", on: str = "c1") -> Done:
     return ovenbird(*words, server=site.layout(on).api_socket, given=given)
 
 
-async def leader(site: Site, database: Database, but: str = "") -> str:
+async def leader(site: CentralHosts, database: Database, but: str = "") -> str:
     found = {each.name: await site.status(each.name, database) for each in site.cluster.hosts}
     return next((name for name, status in found.items() if status and status.is_leader and name != but), "")
 
 
-async def trading_pair(site: Site, database: Database) -> set[str]:
+async def trading_pair(site: CentralHosts, database: Database) -> set[str]:
     """Return two hosts that transfer a database's leadership to each other, one of which is the current leader.
 
     OVS 3.1 transfers to the first other member in its table. Newer versions choose randomly, so the pair is by chance.

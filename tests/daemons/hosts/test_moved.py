@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.daemons.hosts.moved_support import ask, leader, trading_pair
-from tests.daemons.site import Site
+from tests.daemons.site import CentralHosts
 from tests.interfaces.command import PROGRAM, Done
 from tests.waiting import eventually, eventually_sync
 
@@ -52,14 +52,14 @@ def size() -> int:
 
 
 @pytest.fixture
-def site(tmp_path: Path, size: int) -> Iterator[Site]:
+def site(tmp_path: Path, size: int) -> Iterator[CentralHosts]:
     """Central hosts of a cluster whose hosts are declared."""
     keys = tmp_path / "keys"
     authority, key = CertificateAuthority.new("site"), new_key()
     write_cas(keys, authority)
     certificate = authority.sign(request(key, "c1"), "c1", address_of(1))
     write_host(keys, key=key, certificate=certificate, trusted=authority.certificate)
-    made = Site(tmp_path, Cluster(name="site", hosts=tuple(map(host, range(1, size + 1))), tls=str(keys)))
+    made = CentralHosts(tmp_path, Cluster(name="site", hosts=tuple(map(host, range(1, size + 1))), tls=str(keys)))
     try:
         for each in made.cluster.hosts:
             layout = made.layout(each.name)
@@ -71,17 +71,17 @@ def site(tmp_path: Path, size: int) -> Iterator[Site]:
         made.power_cut()
 
 
-def change_address(site: Site, verb: str, address: str) -> None:
+def change_address(site: CentralHosts, verb: str, address: str) -> None:
     subprocess.run(site.enter("ip", "address", verb, f"{address}/32", "dev", "lo"), check=True, timeout=5)
 
 
-def switch_off(site: Site, name: str) -> None:
+def switch_off(site: CentralHosts, name: str) -> None:
     site.stop_agent(name)
     for path in site.pids(name):
         site.kill_daemon(name, path)
 
 
-def members(site: Site, on: str = "c1") -> dict[str, list[str]]:
+def members(site: CentralHosts, on: str = "c1") -> dict[str, list[str]]:
     """Return the member addresses of each database, asserting that all members are up."""
     done = ask(site, "host", "list", "-o", "json", on=on)
     assert done.status == 0, done.err
@@ -97,19 +97,19 @@ def on_all(*numbers: int) -> dict[str, list[str]]:
     return {database.short: sorted(map(address_of, numbers)) for database in Database}
 
 
-def northd(site: Site, name: str) -> str:
+def northd(site: CentralHosts, name: str) -> str:
     """Return the command line of a host's ovn-northd, which names the databases' members."""
     pid = site.pids(name)["run/ovn/ovn-northd.pid"]
     command = site.enter("cat", f"/proc/{pid}/cmdline")
     return subprocess.run(command, capture_output=True, text=True, timeout=5, check=False).stdout
 
 
-def declare(site: Site, name: str, number: int) -> Done:
+def declare(site: CentralHosts, name: str, number: int) -> Done:
     spec = f"{{address: {address_of(number)}, roles: [central]}}"
     return ask(site, "apply", "-f", "-", given=f"{{kind: Host, name: {name}, spec: {spec}}}")
 
 
-async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
+async def test_central_hosts_move_and_are_replaced(site: CentralHosts) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
     before = {database: await site.cids(database) for database in Database}
@@ -146,7 +146,7 @@ async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     await eventually(lambda: members(site) == on_all(1, 4, 5), within_s=60)
 
 
-async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Site) -> None:
+async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: CentralHosts) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
     name = await eventually(lambda: leader(site, Database.NB), within_s=10)
@@ -172,7 +172,9 @@ async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Sit
 
 
 @pytest.mark.parametrize("size", [3, 5])
-async def test_two_hosts_that_transfer_leadership_to_each_other_can_leave_together(site: Site, size: int) -> None:
+async def test_two_hosts_that_transfer_leadership_to_each_other_can_leave_together(
+    site: CentralHosts, size: int
+) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(*range(1, size + 1)), within_s=30)
     await eventually(lambda: ask(site, "get", "host", "c3").status == 0, within_s=10)
@@ -191,7 +193,7 @@ async def test_two_hosts_that_transfer_leadership_to_each_other_can_leave_togeth
     await eventually(lambda: members(site, here) == on_all(*staying), within_s=40)
 
 
-def join(site: Site, name: str, number: int, printed: str) -> None:
+def join(site: CentralHosts, name: str, number: int, printed: str) -> None:
     """Do what `ovenbird join` does, and start the agent."""
     program, verb, word, option, roles = printed.split()
     assert (program, verb, option, roles) == ("ovenbird", "join", "--roles", "central")

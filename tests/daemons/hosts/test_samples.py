@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import Site
+from tests.daemons.site import CentralHosts
 from tests.samples.stored import CLUSTER, SAMPLES, assert_whole
 from tests.waiting import eventually_sync
 
@@ -29,7 +29,7 @@ IN_CI = ("37447cf", "bae94796", "55d78b9f")
     ],
 )
 def test_database_opens_with_all_its_objects(tmp_path: Path, file: Path) -> None:
-    site = Site(tmp_path / "site", CLUSTER)
+    site = CentralHosts(tmp_path / "site", CLUSTER)
     layout, api = site.layout("c1"), Client([site.layout("c1").api_socket])
 
     def is_migrated() -> bool:

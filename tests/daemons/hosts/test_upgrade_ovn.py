@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.controller_bench import SCHEMAS, databases, documents, network
 from tests.daemons.hosts.upgrade_ovn_support import ADDED, older
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.waiting import complete_lines, eventually
 
 from ovenbird.api.status.snapshot import Observer
@@ -112,7 +112,7 @@ async def test_untested_version_jump_is_refused_unless_forced(tmp_path: Path) ->
 
 @pytest.mark.long
 async def test_ovn_northd_starts_once_the_schemas_are_converted(tmp_path: Path) -> None:
-    site = Site(tmp_path / "site", cluster_of(1))
+    site = CentralHosts(tmp_path / "site", cluster_of(1))
     try:
         file = site.layout("c1").database_file(Database.NB)
         file.parent.mkdir(parents=True)
@@ -127,6 +127,6 @@ async def test_ovn_northd_starts_once_the_schemas_are_converted(tmp_path: Path) 
         site.power_cut()
 
 
-def begun(site: Site, daemon: str) -> str:
+def begun(site: CentralHosts, daemon: str) -> str:
     """Return the start time of a daemon from the agent's log."""
     return next((one["at"] for one in site.events("c1", "daemon.started") if one["daemon"] == daemon), "")

@@ -5,7 +5,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.client.client import Client
@@ -13,7 +13,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError
 
 
-class OldSite(Site):
+class OldSite(CentralHosts):
     """A site whose hosts start with an older version, loaded from a folder."""
 
     def __init__(self, directory: Path, code: Path, cluster: Cluster | None = None) -> None:

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from tests.daemons.site import Site, cluster_of
+from tests.daemons.site import CentralHosts, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.agent.main import AGENT_STARTED, AGENT_STOPPED
@@ -25,7 +25,7 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")
 """
 
 
-class SignalledSite(Site):
+class SignalledSite(CentralHosts):
     """Its agents get SIGTERM just after their tasks have stopped."""
 
     def agent_argv(self, name: str) -> list[str]:

@@ -8,7 +8,7 @@ from http.client import HTTPSConnection
 from typing import Any
 
 import pytest
-from tests.interfaces.joining import NewHost, Site
+from tests.interfaces.joining import JoinableCluster, NewHost
 
 from ovenbird.model.cluster import JOIN_PORT, Cluster
 from ovenbird.pki import ca
@@ -43,7 +43,7 @@ def certify_without_join_id(host: NewHost, *, age: timedelta) -> None:
     write_host(host.layout.keys, key=key, certificate=certificate, trusted=signing.certificate)
 
 
-def send(site: Site, path: str, body: Any, token: str = "") -> tuple[int, str]:
+def send(site: JoinableCluster, path: str, body: Any, token: str = "") -> tuple[int, str]:
     """Return the status and the error code of a request over the network."""
     context = ssl.create_default_context(cadata=site.authority.certificate)
     with contextlib.closing(HTTPSConnection(site.address, JOIN_PORT, timeout=30, context=context)) as connection:

@@ -17,7 +17,7 @@ from tests.interfaces.access.hosts_support import (
     send,
 )
 from tests.interfaces.command import ovenbird
-from tests.interfaces.joining import NewHost, Site, joinable, refusal
+from tests.interfaces.joining import JoinableCluster, NewHost, joinable, refusal
 from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import join_limits, join_schemas
@@ -33,7 +33,7 @@ from ovenbird.pki.tokens import Token, hash_secret, new_secret, read_login, read
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinableCluster]:
     with joinable(tmp_path_factory.mktemp("site")) as running:
         yield running
 
@@ -51,17 +51,17 @@ def requests_by_path(host: NewHost, token: Token) -> dict[str, dict[str, Any]]:
     }
 
 
-def expire(site: Site, host: str) -> None:
+def expire(site: JoinableCluster, host: str) -> None:
     site.put("Invitation", host, expires_s=int(time.time()) - 1)
 
 
-def printed_token(site: Site, *words: str) -> Token:
+def printed_token(site: JoinableCluster, *words: str) -> Token:
     done = ovenbird("host", "add", *words, server=site.tier.socket())
     assert done.status == 0, done
     return read_token(done.out.split()[-1])
 
 
-def test_a_token_serves_only_its_purpose(site: Site) -> None:
+def test_a_token_serves_only_its_purpose(site: JoinableCluster) -> None:
     host = site.new_host()
     witness = printed_token(site, host.name, "--witness")
     assert refusal(site.post, "/v1/join", join_request(host, witness, "central")) == "token_purpose"
@@ -78,7 +78,7 @@ def test_a_token_serves_only_its_purpose(site: Site) -> None:
     )
 
 
-def test_token_with_roles_grants_exactly_those_roles(site: Site) -> None:
+def test_token_with_roles_grants_exactly_those_roles(site: JoinableCluster) -> None:
     host = site.new_host()
     token = printed_token(site, host.name, "--roles", "compute")
     assert refusal(host.join, token, "central", "compute") == "token_roles"
@@ -92,7 +92,7 @@ def test_token_with_roles_grants_exactly_those_roles(site: Site) -> None:
         assert refusal(site.api.post, "/v1/hosts/invite", {"host": "x", **wrong}) == "bad_input"
 
 
-def test_repeated_join_changes_nothing_and_fails_once_the_token_expires(site: Site) -> None:
+def test_repeated_join_changes_nothing_and_fails_once_the_token_expires(site: JoinableCluster) -> None:
     host = site.new_host()
     token = site.token(host.name)
     clashing = NewHost(site, host.name, site.address, host.layout)
@@ -109,7 +109,7 @@ def test_repeated_join_changes_nothing_and_fails_once_the_token_expires(site: Si
     assert refusal(renew_with_token, JoinClient(token), host.layout) == "token_expired"
 
 
-def test_a_token_that_renewed_a_certificate_cannot_change_roles(site: Site) -> None:
+def test_a_token_that_renewed_a_certificate_cannot_change_roles(site: JoinableCluster) -> None:
     host = site.new_host()
     host.join(site.token(host.name), "compute")
     token = site.token(host.name)
@@ -117,7 +117,7 @@ def test_a_token_that_renewed_a_certificate_cannot_change_roles(site: Site) -> N
     assert refusal(host.join, token, "central") == "token_used"
 
 
-def test_join_token_is_deleted_once_the_host_has_reported(site: Site) -> None:
+def test_join_token_is_deleted_once_the_host_has_reported(site: JoinableCluster) -> None:
     reinstalled, host = site.new_host(), site.new_host()
     tokens = {each: site.token(each.name) for each in (reinstalled, host)}
     for each, token in tokens.items():
@@ -129,7 +129,7 @@ def test_join_token_is_deleted_once_the_host_has_reported(site: Site) -> None:
     assert reinstalled.join(tokens[reinstalled])
 
 
-def test_a_token_of_an_older_version_works_until_it_expires(site: Site) -> None:
+def test_a_token_of_an_older_version_works_until_it_expires(site: JoinableCluster) -> None:
     host = site.new_host()
     token = replace(site.token(host.name), secret=new_secret())
     site.put("Invitation", host.name, secret=hash_secret(token.secret))
@@ -141,7 +141,7 @@ def test_a_token_of_an_older_version_works_until_it_expires(site: Site) -> None:
 
 
 @pytest.mark.parametrize("is_older", [False, True])
-def test_a_removed_host_is_not_renewed_when_its_name_is_reused(site: Site, is_older: bool) -> None:
+def test_a_removed_host_is_not_renewed_when_its_name_is_reused(site: JoinableCluster, is_older: bool) -> None:
     old = site.new_host()
     cluster = old.join(site.token(old.name), "compute")
     assert renewed(old, cluster)
@@ -159,7 +159,7 @@ def test_a_removed_host_is_not_renewed_when_its_name_is_reused(site: Site, is_ol
     assert fetch_membership(cluster, new.name, new.layout.keys) == (False, cluster)
 
 
-def test_hosts_keep_renewing_after_lost_responses_and_older_versions(site: Site) -> None:
+def test_hosts_keep_renewing_after_lost_responses_and_older_versions(site: JoinableCluster) -> None:
     host = site.new_host()
     cluster = host.join(site.token(host.name), "compute")
     for _ in range(2):  # the responses are lost
@@ -174,7 +174,7 @@ def test_hosts_keep_renewing_after_lost_responses_and_older_versions(site: Site)
     assert renewed(existing, cluster)
 
 
-def record_other_join(site: Site, host: str, *, later_s: int) -> None:
+def record_other_join(site: JoinableCluster, host: str, *, later_s: int) -> None:
     """Replace the record of a host's join with that of another token."""
     record = {"table": "Record", "where": [["key", "==", JOIN_MARK + host]]}
     (result,) = site.transact({"op": "select", **record})
@@ -183,7 +183,7 @@ def record_other_join(site: Site, host: str, *, later_s: int) -> None:
     site.transact({"op": "update", **record, "row": {"value": other}})
 
 
-def test_only_a_later_join_supersedes_a_host(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_later_join_supersedes_a_host(site: JoinableCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     host = site.new_host()
     cluster = host.join(site.token(host.name), "compute")
     record_other_join(site, host.name, later_s=-60)  # as in a database from before the host's join
@@ -194,7 +194,7 @@ def test_only_a_later_join_supersedes_a_host(site: Site, monkeypatch: pytest.Mon
     assert refusal(renewed, host, cluster) == "host_left"
 
 
-def test_a_host_that_signs_for_itself_keeps_its_join_id(site: Site) -> None:
+def test_a_host_that_signs_for_itself_keeps_its_join_id(site: JoinableCluster) -> None:
     host = site.new_host()
     cluster, file = host.join(site.token(host.name), "compute"), host.layout.keys / "host.pem"
     before = join_id_of(file.read_text())
@@ -205,7 +205,7 @@ def test_a_host_that_signs_for_itself_keeps_its_join_id(site: Site) -> None:
     assert not (host.layout.keys / CA_KEY).exists(), "left over from a time as a central host"
 
 
-def test_the_last_host_with_the_ca_key_is_not_removed(site: Site) -> None:
+def test_the_last_host_with_the_ca_key_is_not_removed(site: JoinableCluster) -> None:
     host = site.new_host("n1")
     certify_without_join_id(host, age=timedelta(0))
     host.report(signs=True)
@@ -217,7 +217,7 @@ def test_the_last_host_with_the_ca_key_is_not_removed(site: Site) -> None:
         aside.rename(key)
 
 
-def test_remote_user_cannot_give_a_host_the_ca_key(site: Site) -> None:
+def test_remote_user_cannot_give_a_host_the_ca_key(site: JoinableCluster) -> None:
     login = read_login(site.api.post("/v1/access", {"name": "anna", "role": "operate"})["token"])
     host = site.new_host()
     host.join(site.token(host.name), "compute")
@@ -242,7 +242,7 @@ def test_remote_user_cannot_give_a_host_the_ca_key(site: Site) -> None:
 
 @pytest.mark.parametrize("path", ["/v1/join", "/v1/certificate", "/v1/witness"])
 def test_requests_are_small_and_names_are_checked_before_logging(
-    site: Site, path: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    site: JoinableCluster, path: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = site.new_host()
     token = replace(site.token(host.name), secret="wrong\ud800")
@@ -272,7 +272,7 @@ def test_requests_and_log_lines_are_rate_limited_per_address(
     assert [record.msg for record in caplog.records].count(join_limits.HOST_NOT_CERTIFIED) == join_limits.LOG_BURST
 
 
-def test_cluster_configuration_is_readable_only_by_root(site: Site) -> None:
+def test_cluster_configuration_is_readable_only_by_root(site: JoinableCluster) -> None:
     host = site.new_host()
     host.join(site.token(host.name), "compute")
     assert host.layout.cached_cluster_file.stat().st_mode & 0o777 == 0o600

@@ -9,7 +9,7 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
-from tests.interfaces.joining import Site, joinable
+from tests.interfaces.joining import JoinableCluster, joinable
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Database
@@ -17,13 +17,13 @@ from ovenbird.model.errors import Refused
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(tmp_path: Path) -> Iterator[JoinableCluster]:
     with joinable(tmp_path) as running:
         yield running
 
 
 @pytest.mark.long
-def test_running_host_with_workloads_does_not_join_again_without_the_role_compute(site: Site) -> None:
+def test_running_host_with_workloads_does_not_join_again_without_the_role_compute(site: JoinableCluster) -> None:
     host = site.new_host()
     joined = host.join(site.token(host.name), "compute")
     site.tier.stop_api()  # no agent passes the new host to the API
@@ -48,7 +48,7 @@ def test_running_host_with_workloads_does_not_join_again_without_the_role_comput
 
 
 @pytest.mark.long
-def test_central_host_that_starts_without_its_database_answers_monitoring(site: Site) -> None:
+def test_central_host_that_starts_without_its_database_answers_monitoring(site: JoinableCluster) -> None:
     tier, keys = site.tier, site.tier.layout("c1").keys
     context = ssl.create_default_context(cadata=site.authority.certificate)
     context.load_cert_chain(keys / KEY_FILES[1], keys / KEY_FILES[2])

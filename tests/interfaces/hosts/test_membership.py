@@ -13,7 +13,7 @@ import pytest
 from tests.core.pki.external_ca_support import RSA_KEY, pem
 from tests.core.pki.external_ca_support import site as external
 from tests.interfaces.access.hosts_support import certify_without_join_id, renewed
-from tests.interfaces.joining import NewHost, Site, joinable
+from tests.interfaces.joining import JoinableCluster, NewHost, joinable
 from tests.waiting import eventually_sync
 
 from ovenbird.agent.cluster_config import ConfigWatcher
@@ -32,7 +32,7 @@ from ovenbird.process.system.cluster_uuid import read_cluster_uuid
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinableCluster]:
     with joinable(tmp_path_factory.mktemp("site")) as running:
         yield running
 
@@ -41,7 +41,7 @@ def ask(host: NewHost) -> Answer:
     return asyncio.run(ask_membership([host.site.address], host.layout.keys, read_cluster_uuid(host.layout)))
 
 
-def joined(site: Site, name: str = "") -> NewHost:
+def joined(site: JoinableCluster, name: str = "") -> NewHost:
     host = site.new_host(name)
     host.join(site.token(host.name), "compute")
     return host
@@ -52,7 +52,7 @@ def copy_of(host: NewHost, directory: Path) -> NewHost:
     return NewHost(host.site, host.name, host.address, Layout(directory / "copy"))
 
 
-def test_every_installation_has_a_uuid(site: Site) -> None:
+def test_every_installation_has_a_uuid(site: JoinableCluster) -> None:
     host = joined(site)
     eventually_sync(lambda: {"c1", "g1", "n1"} <= site.api.get("/v1/status")["installations"].keys(), within_s=30)
     status = site.api.get("/v1/status")
@@ -66,7 +66,7 @@ def test_every_installation_has_a_uuid(site: Site) -> None:
 
 
 def test_removed_installation_stays_removed_when_its_name_is_reused(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    site: JoinableCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old = joined(site)
     assert ask(old).standing is Standing.MEMBER
@@ -82,7 +82,7 @@ def test_removed_installation_stays_removed_when_its_name_is_reused(
     assert eventually_sync(returns, within_s=20) == [old.name]
 
 
-async def test_database_that_merely_lacks_a_host_does_not_remove_it(site: Site) -> None:
+async def test_database_that_merely_lacks_a_host_does_not_remove_it(site: JoinableCluster) -> None:
     """Hosts that were excluded by a recovery can return with a database from before another host joined."""
     late = site.new_host()
     certify_without_join_id(late, age=timedelta(0))
@@ -101,7 +101,9 @@ async def test_database_that_merely_lacks_a_host_does_not_remove_it(site: Site) 
     assert (watcher.has_host, watcher.is_name_free) == (False, True)
 
 
-def test_configuration_comes_only_from_a_central_host_whose_database_responds(site: Site, tmp_path: Path) -> None:
+def test_configuration_comes_only_from_a_central_host_whose_database_responds(
+    site: JoinableCluster, tmp_path: Path
+) -> None:
     """One that returns from a partition would make the others forget the central hosts that were added meanwhile."""
     host = site.new_host("n1")
     certify_without_join_id(host, age=timedelta(days=100))
@@ -122,7 +124,7 @@ def test_configuration_comes_only_from_a_central_host_whose_database_responds(si
             server.send_signal(signal.SIGCONT)
 
 
-def test_removed_central_host_cannot_renew_itself_into_its_successor(site: Site) -> None:
+def test_removed_central_host_cannot_renew_itself_into_its_successor(site: JoinableCluster) -> None:
     old = site.new_host()
     cluster = old.join(site.token(old.name), "compute")
     certify_without_join_id(old, age=timedelta(days=30))
@@ -134,7 +136,7 @@ def test_removed_central_host_cannot_renew_itself_into_its_successor(site: Site)
     assert ask(old).standing is Standing.REMOVED
 
 
-def test_host_that_replaces_its_certificate_is_not_told_to_leave(site: Site, tmp_path: Path) -> None:
+def test_host_that_replaces_its_certificate_is_not_told_to_leave(site: JoinableCluster, tmp_path: Path) -> None:
     host = joined(site)
     before = copy_of(host, tmp_path)
     renew_with_token(JoinClient(site.token(host.name)), host.layout)

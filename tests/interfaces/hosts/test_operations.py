@@ -13,7 +13,7 @@ import pytest
 from tests.api_contract import checking_responses
 from tests.core.operations.removal_support import BGP
 from tests.interfaces.command import Done, ovenbird
-from tests.interfaces.joining import NewHost, Site, joinable, refusal
+from tests.interfaces.joining import JoinableCluster, NewHost, joinable, refusal
 from tests.waiting import eventually_sync
 
 from ovenbird.controller.service import ControllerService
@@ -29,25 +29,25 @@ SETTINGS = {"zone": "east", "weight": 7, "bgp": BGP}
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinableCluster]:
     with checking_responses(), joinable(tmp_path_factory.mktemp("operations")) as running:
         yield running
 
 
-def cli(site: Site, *words: str) -> Done:
+def cli(site: JoinableCluster, *words: str) -> Done:
     return ovenbird(*words, "-o", "json", server=site.tier.socket())
 
 
-def spec(site: Site, name: str, kind: str = "Host") -> dict[str, Any]:
+def spec(site: JoinableCluster, name: str, kind: str = "Host") -> dict[str, Any]:
     return site.api.get(f"/v1/objects/{kind}/{name}")["spec"]
 
 
-def declare(site: Site, name: str, changes: dict[str, Any], kind: str = "Host") -> None:
+def declare(site: JoinableCluster, name: str, changes: dict[str, Any], kind: str = "Host") -> None:
     document = {"kind": kind, "name": name, "spec": spec(site, name, kind) | changes}
     site.api.post("/v1/apply", {"documents": [{"text": json.dumps(document)}], "force": True})
 
 
-def gateway(site: Site, *more_roles: str, address: str = "") -> NewHost:
+def gateway(site: JoinableCluster, *more_roles: str, address: str = "") -> NewHost:
     """Join a gateway that has all the settings that `join` has no options for."""
     host = site.new_host()
     host.address = address or host.address
@@ -56,11 +56,11 @@ def gateway(site: Site, *more_roles: str, address: str = "") -> NewHost:
     return host
 
 
-def settings(site: Site, name: str) -> dict[str, Any]:
+def settings(site: JoinableCluster, name: str) -> dict[str, Any]:
     return {key: spec(site, name).get(key) for key in SETTINGS}
 
 
-def start_elsewhere(site: Site, activity: Activity, host: str) -> str:
+def start_elsewhere(site: JoinableCluster, activity: Activity, host: str) -> str:
     """Start an upgrade that waits for a reboot, in any row of the conflict table, through another host."""
 
     async def start() -> str:
@@ -72,7 +72,7 @@ def start_elsewhere(site: Site, activity: Activity, host: str) -> str:
 
 
 @contextmanager
-def in_progress(site: Site, activity: Activity, host: str) -> Iterator[None]:
+def in_progress(site: JoinableCluster, activity: Activity, host: str) -> Iterator[None]:
     """Keep an operation open."""
     id_ = start_elsewhere(site, activity, host)
     site.api.get(f"/v1/operations/{id_}")
@@ -100,7 +100,7 @@ def before_commit(purpose: str, interfere: Callable[[], object]) -> Iterator[Non
 
 
 @contextmanager
-def overtaken(site: Site, purpose: str, activity: Activity, host: str) -> Iterator[None]:
+def overtaken(site: JoinableCluster, purpose: str, activity: Activity, host: str) -> Iterator[None]:
     """Start an operation between the checks and the commit of a change."""
     started: list[str] = []
     try:
@@ -112,7 +112,7 @@ def overtaken(site: Site, purpose: str, activity: Activity, host: str) -> Iterat
 
 
 @pytest.mark.long
-def test_successor_of_a_dead_host_inherits_its_settings_even_after_a_typo_in_its_name(site: Site) -> None:
+def test_successor_of_a_dead_host_inherits_its_settings_even_after_a_typo_in_its_name(site: JoinableCluster) -> None:
     old, new = gateway(site, "central"), site.new_host()
     declare(site, old.name, {"underlay_interface": "bond0"})
     before = settings(site, old.name)
@@ -138,7 +138,7 @@ def test_successor_of_a_dead_host_inherits_its_settings_even_after_a_typo_in_its
     site.remove(new.name)
 
 
-def test_host_that_joins_again_keeps_its_settings_also_during_an_operation(site: Site) -> None:
+def test_host_that_joins_again_keeps_its_settings_also_during_an_operation(site: JoinableCluster) -> None:
     host = gateway(site)
     before = settings(site, host.name)
     with in_progress(site, Activity.ROTATE_CA, "n1"):
@@ -146,7 +146,7 @@ def test_host_that_joins_again_keeps_its_settings_also_during_an_operation(site:
     assert settings(site, host.name) == before
 
 
-def test_commands_without_a_record_respect_an_open_operation(site: Site) -> None:
+def test_commands_without_a_record_respect_an_open_operation(site: JoinableCluster) -> None:
     running, other = gateway(site, address="127.0.0.1"), site.new_host()  # the source of this test's requests
     token = site.token(other.name)
     with in_progress(site, Activity.UPGRADE, "n1"):
@@ -173,7 +173,7 @@ def test_apply_does_not_overtake_the_first_operation_of_a_cluster(tmp_path: Path
         assert spec(site, "blue", "Cluster") == before
 
 
-def test_join_that_an_operation_overtakes_is_checked_again(site: Site) -> None:
+def test_join_that_an_operation_overtakes_is_checked_again(site: JoinableCluster) -> None:
     host = site.new_host()
     token = site.token(host.name)
     with overtaken(site, "revision", Activity.UPGRADE, "n1"):
@@ -184,14 +184,14 @@ def test_join_that_an_operation_overtakes_is_checked_again(site: Site) -> None:
     assert site.roles(host.name) == ["compute"]
 
 
-def test_undrain_that_an_upgrade_overtakes_is_refused(site: Site) -> None:
+def test_undrain_that_an_upgrade_overtakes_is_refused(site: JoinableCluster) -> None:
     site.api.post("/v1/gateways/drain", {"node": "g1", "force": True})
     with overtaken(site, "undrained", Activity.UPGRADE, "g1"):
         assert refusal(site.api.post, "/v1/gateways/undrain", {"node": "g1"}) == "busy"
     site.api.post("/v1/gateways/undrain", {"node": "g1"})
 
 
-def test_rollback_that_a_conversion_overtakes_is_refused(site: Site) -> None:
+def test_rollback_that_a_conversion_overtakes_is_refused(site: JoinableCluster) -> None:
     text = "{kind: Network, name: kept, spec: {cidr: 10.1.0.0/24}}"
     revision = site.api.post("/v1/apply", {"documents": [{"text": text}]})["revision"]
     with overtaken(site, "revision", Activity.CONVERT, "n1"):
@@ -199,7 +199,7 @@ def test_rollback_that_a_conversion_overtakes_is_refused(site: Site) -> None:
     assert spec(site, "kept", "Network")
 
 
-def test_operation_does_not_start_if_its_host_became_central_after_the_checks(site: Site) -> None:
+def test_operation_does_not_start_if_its_host_became_central_after_the_checks(site: JoinableCluster) -> None:
     host = gateway(site)
 
     async def make_central() -> None:
@@ -215,7 +215,7 @@ def test_operation_does_not_start_if_its_host_became_central_after_the_checks(si
     site.remove(host.name)
 
 
-def test_dead_host_is_removed_during_another_operation_and_a_pause(site: Site) -> None:
+def test_dead_host_is_removed_during_another_operation_and_a_pause(site: JoinableCluster) -> None:
     host = gateway(site)
     with in_progress(site, Activity.CONVERT, "n1"):
         site.api.post("/v1/pause", {"reason": "a test", "for_s": 60})

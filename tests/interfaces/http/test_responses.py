@@ -14,7 +14,7 @@ from tests.api_contract import IN_LAB, checking_responses, document, endpoints
 from tests.interfaces.access.hosts_support import certificate_request, join_request, send
 from tests.interfaces.hosts.removal_support import ask_to_leave
 from tests.interfaces.http.api_support import ask, files
-from tests.interfaces.joining import Site, joinable, write_keys
+from tests.interfaces.joining import JoinableCluster, joinable, write_keys
 from tests.waiting import eventually_sync
 from tools import api_reference
 
@@ -103,7 +103,7 @@ def test_every_object_in_a_response_has_named_fields() -> None:
     assert bare == FREE_FORM
 
 
-def use_hosts(site: Site) -> None:
+def use_hosts(site: JoinableCluster) -> None:
     api = site.api
     host = site.new_host("old")
     request = join_request(host, site.token("old"), "compute")
@@ -124,7 +124,7 @@ def use_hosts(site: Site) -> None:
     assert send(site, "/v1/leave", {}) == (409, "no_certificate")
 
 
-def leave(site: Site, directory: Path) -> None:
+def leave(site: JoinableCluster, directory: Path) -> None:
     address = next(host.address for host in site.tier.cluster.hosts if host.name == "n1")
     keys = write_keys(directory / "n1", site.authority, "n1", address)
     assert "error" not in ask_to_leave(site.address, site.tier.layout("c1").keys, keys, address)
@@ -145,7 +145,7 @@ def use_objects(api: Client) -> None:
     api.post("/v1/delete", {"objects": [{"kind": "FloatingIP", "name": "web"}]})
 
 
-def use_access(site: Site) -> None:
+def use_access(site: JoinableCluster) -> None:
     login = read_login(site.api.post("/v1/access", {"name": "ann", "role": "read"})["token"])
     site.api.get("/v1/access")
     context = ssl.create_default_context(cadata=site.authority.certificate)
@@ -156,7 +156,7 @@ def use_access(site: Site) -> None:
     site.api.delete("/v1/access/ann")
 
 
-def use_clients(site: Site) -> None:
+def use_clients(site: JoinableCluster) -> None:
     api, signing = site.api, {"request": request(new_key(), "client")}
     api.post("/v1/clients", {"name": "cms", "sources": ["127.0.0.1"], "databases": ["nb"], **signing})
     api.post("/v1/clients/cms", {"probe_s": 30})
@@ -171,7 +171,7 @@ def use_clients(site: Site) -> None:
         eventually_sync(lambda: ask(site.tier.socket(), "GET", f"/v1/foreign/{path}")[0] == 200, within_s=10)  # noqa: B023
 
 
-def read_everything(site: Site) -> None:
+def read_everything(site: JoinableCluster) -> None:
     for endpoint, _ in json_schemas():
         if endpoint.startswith("GET") and "{" not in endpoint:
             ask(site.tier.socket(), *endpoint.split())
@@ -179,7 +179,7 @@ def read_everything(site: Site) -> None:
         ask(site.tier.socket(), "GET", path)
 
 
-def acknowledge_loss(site: Site) -> None:
+def acknowledge_loss(site: JoinableCluster) -> None:
     loss = Loss(id="1f", host="c1", database="nb", archive="/archive", at_s=1, summary="nb has lost a change")
     mutations = [["marks", "insert", ["map", [[loss.mark, loss.to_text()]]]]]
     site.transact({"op": "mutate", "table": "Cluster", "where": [], "mutations": mutations})

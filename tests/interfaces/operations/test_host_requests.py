@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.interfaces.joining import NewHost, Site, joinable, refusal
+from tests.interfaces.joining import JoinableCluster, NewHost, joinable, refusal
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.agent.cluster_config import read_cluster_config
@@ -27,13 +27,13 @@ WITHIN_S = 20
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(tmp_path: Path) -> Iterator[JoinableCluster]:
     with joinable(tmp_path) as found:
         yield found
 
 
 @pytest.fixture
-def joined(site: Site) -> list[NewHost]:
+def joined(site: JoinableCluster) -> list[NewHost]:
     """Three compute hosts. The API is restarted, because no agent tells it of them."""
     found = [site.new_host() for _ in range(3)]
     for each in found:
@@ -44,7 +44,7 @@ def joined(site: Site) -> list[NewHost]:
     return found
 
 
-def connect(site: Site) -> Client:
+def connect(site: JoinableCluster) -> Client:
     return Client(Database.OVENBIRD.value, site.tier.remotes[Database.OVENBIRD])
 
 
@@ -76,11 +76,13 @@ async def agent(new: NewHost, *, central_address: str = "") -> AsyncIterator[Non
             await asyncio.gather(tasks, return_exceptions=True)
 
 
-def collect(site: Site) -> asyncio.Task[dict[str, Any]]:
+def collect(site: JoinableCluster) -> asyncio.Task[dict[str, Any]]:
     return asyncio.create_task(asyncio.to_thread(lambda: site.api.post("/v1/hosts/logs", {}, timeout_s=60)["hosts"]))
 
 
-async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site, joined: list[NewHost]) -> None:
+async def test_logs_go_to_the_central_host_and_not_into_the_database(
+    site: JoinableCluster, joined: list[NewHost]
+) -> None:
     one, blocked, _ = joined
     async with (
         agent(one),
@@ -107,7 +109,7 @@ async def test_logs_go_to_the_central_host_and_not_into_the_database(site: Site,
 
 
 async def test_only_the_host_that_was_asked_may_answer_and_its_report_can_carry_the_logs(
-    site: Site, joined: list[NewHost]
+    site: JoinableCluster, joined: list[NewHost]
 ) -> None:
     old, new, stranger = joined
     old.report()

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.kernel.ipsec.site import MARKER, Underlay, dropping, ip
-from tests.lab.cluster.site import Capture, Site, ping, quiet
+from tests.lab.cluster.site import Capture, RunningCluster, ping, quiet
 from tests.lab.hosts.join_support import enter, ovenbird, token
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
@@ -37,7 +37,7 @@ def test_init_leaves_room_for_esp_and_no_packet_is_plaintext(lab: Lab) -> None:
             second, "join", token(lab, "n1"), "--address", second.address, "--roles", "compute", "--uplink", "ext=eth0"
         )
         await_healthy(lab)
-        eventually_sync(lambda: quiet(lambda: Site(lab).apply(DECLARED)), within_s=60, every_s=1)
+        eventually_sync(lambda: quiet(lambda: RunningCluster(lab).apply(DECLARED)), within_s=60, every_s=1)
         attach(LabApi(lab), "vm1", "c1")
         attach(LabApi(lab), "vm2", "n1")
         wait_attached(LabApi(lab), ["vm1", "vm2"], 60)

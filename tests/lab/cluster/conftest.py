@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import SMALL, Site
+from tests.lab.cluster.site import SMALL, RunningCluster
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import heal
@@ -16,19 +16,19 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 @pytest.fixture(scope="module")
-def whole(shared_lab: Lab) -> Site:
+def whole(shared_lab: Lab) -> RunningCluster:
     """The cluster with its networks and workloads, for fixtures that prepare it for a whole module."""
-    return Site(shared_lab)
+    return RunningCluster(shared_lab)
 
 
 @pytest.fixture
-def site(whole: Site) -> Site:
+def site(whole: RunningCluster) -> RunningCluster:
     """The cluster, for a test that injects no faults."""
     return whole
 
 
 @pytest.fixture
-def breakable(whole: Site) -> Iterator[Site]:
+def breakable(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster, for a test that injects faults. The test also fails if the cluster does not recover afterwards."""
     yield whole
     heal(whole.lab)

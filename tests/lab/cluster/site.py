@@ -134,7 +134,7 @@ The userspace datapath forwards at real-time priority. At a drill's rate it leav
 """
 
 
-class Site:
+class RunningCluster:
     """The running cluster, with helpers for the tests."""
 
     def __init__(self, lab: Lab) -> None:
@@ -336,7 +336,7 @@ class Site:
 
 
 def _prepare(lab: Lab) -> None:
-    site = Site(lab)
+    site = RunningCluster(lab)
     site.apply(DECLARED)
     for port, node in HOME.items():
         site.api.post("/v1/attachments", {"port": port, "node": node, "spec": {"type": "namespace", "address": "dhcp"}})

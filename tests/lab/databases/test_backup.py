@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.interfaces.command import PROGRAM
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import RunningCluster, ping
 from tests.lab.gateways.foreign_routers_support import apply, await_healthy, nbctl, run
 from tests.lab.hosts.join_support import asked, enter, ovenbird, token
 from tests.lab.labs import Topology
@@ -45,8 +45,8 @@ PORT_HOSTS = {"vm1": "n1", "vm2": "n2"}
 
 
 @pytest.fixture
-def site(lab: Lab) -> Site:
-    made = Site(lab)
+def site(lab: Lab) -> RunningCluster:
+    made = RunningCluster(lab)
     # A new ovn-northd would allocate the keys that the deleted network had.
     made.apply("{kind: Network, name: gone, spec: {cidr: 192.168.9.0/24}}")
     eventually_sync(lambda: made.sb("Datapath_Binding", "tunnel_key"), within_s=30)
@@ -60,19 +60,19 @@ def site(lab: Lab) -> Site:
     return made
 
 
-def tunnel_keys(site: Site) -> tuple[list, dict]:
+def tunnel_keys(site: RunningCluster) -> tuple[list, dict]:
     ports = site.sb("Port_Binding", "logical_port", "tunnel_key")
     datapaths = site.sb("Datapath_Binding", "tunnel_key")
     return [row["tunnel_key"] for row in datapaths], {row["logical_port"]: row["tunnel_key"] for row in ports}
 
 
-def lose_central_host(site: Site) -> None:
+def lose_central_host(site: RunningCluster) -> None:
     make_fault(site.lab, "backup", ["c1"]).inject()
     make_fault(site.lab, "disk-replaced", ["c1"]).inject()
     heal(site.lab)
 
 
-def assert_traffic_flows(site: Site, count: int) -> None:
+def assert_traffic_flows(site: RunningCluster, count: int) -> None:
     command = ["ping", "-q", "-c", str(count), "-i", "0.2", "-W", "1", "192.168.1.12"]
     sent = site.lab.node("n1").workload("vm1").run(command).stdout
     counts = re.search(r"(\d+) packets transmitted, (\d+) received", sent)
@@ -80,14 +80,14 @@ def assert_traffic_flows(site: Site, count: int) -> None:
     assert int(counts[2]) >= count - 1, sent
 
 
-def assert_restored(site: Site) -> None:
+def assert_restored(site: RunningCluster) -> None:
     eventually_sync(lambda: site.status()["verdict"] == "healthy", within_s=60)
     assert {row["name"] for row in site.sb("Chassis", "name")} == set(PORT_HOSTS.values())
     assert {port: site.bound_to(port) for port in PORT_HOSTS} == PORT_HOSTS
     assert_traffic_flows(site, 5)
 
 
-def has_new_southbound(site: Site) -> bool:
+def has_new_southbound(site: RunningCluster) -> bool:
     """Whether ovn-northd has started to populate the new SB, after which ovn-controller may use it."""
     try:
         return bool(site.sb("SB_Global", "nb_cfg"))
@@ -96,7 +96,7 @@ def has_new_southbound(site: Site) -> bool:
 
 
 @pytest.mark.topology(Topology.sized(central=1, gateways=0, computes=2))
-def test_host_in_the_new_cluster_reaches_a_host_that_has_not_moved_yet(site: Site) -> None:
+def test_host_in_the_new_cluster_reaches_a_host_that_has_not_moved_yet(site: RunningCluster) -> None:
     keys, central = tunnel_keys(site), site.lab.node("c1")
     lose_central_host(site)
     restore = Restore(lab=site.lab, node="c1")
@@ -113,7 +113,7 @@ def test_host_in_the_new_cluster_reaches_a_host_that_has_not_moved_yet(site: Sit
 
 
 @pytest.mark.topology(Topology.sized(central=1, gateways=0, computes=2, cluster_file=True))
-def test_workloads_reach_each_other_before_and_after_the_backup_is_restored(site: Site) -> None:
+def test_workloads_reach_each_other_before_and_after_the_backup_is_restored(site: RunningCluster) -> None:
     keys = tunnel_keys(site)
     lose_central_host(site)
     site.lab.node("c1").path(str(Layout().bootstrap_flag)).touch()

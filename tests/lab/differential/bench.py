@@ -8,10 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.lab.cluster.site import Site as Cluster
-from tests.lab.cluster.site import rows
+from tests.lab.cluster.site import RunningCluster, rows
 from tests.lab.differential.reference import OUTSIDE, Reference
-from tests.lab.differential.sites import FAR, Objects, Site, manifest
+from tests.lab.differential.sites import FAR, DeclaredSite, Objects, manifest
 from tests.lab.differential.wire import Wire, entered
 from tests.lab.trunks import plug_trunk, unplug_trunk
 from tests.waiting import eventually_sync
@@ -31,7 +30,7 @@ PLACEMENT = {
 SYSCTLS = {"ipv6/conf/default/accept_ra": 0, "ipv6/conf/default/accept_dad": 0, "ipv4/icmp_ratelimit": 0}
 
 
-class Bench(Cluster):
+class Bench(RunningCluster):
     """The lab, with the objects that are declared in it."""
 
     declared: Objects
@@ -64,7 +63,7 @@ class Bench(Cluster):
         self.declared |= objects
         return warnings
 
-    def accepted(self, site: Site) -> Site:
+    def accepted(self, site: DeclaredSite) -> DeclaredSite:
         """Return a site without the domains that this OVN cannot have. Nothing may be declared yet."""
         try:
             self.api.post(
@@ -79,7 +78,7 @@ class Bench(Cluster):
             self.delete(*keys)
             self.declared = {key: spec for key, spec in self.declared.items() if key not in keys}
 
-    def declare_by_edits(self, site: Site, dice: random.Random) -> None:
+    def declare_by_edits(self, site: DeclaredSite, dice: random.Random) -> None:
         """Turn the declared objects into those of a site. An edit that is invalid on its own waits for the last one."""
         for key in dice.sample(list(site.objects), EDITS):
             with contextlib.suppress(UserError, Refused):
@@ -93,7 +92,7 @@ class Bench(Cluster):
         self.put(site.objects)
         self.realised()
 
-    def declare_at_once(self, site: Site) -> None:
+    def declare_at_once(self, site: DeclaredSite) -> None:
         self.remove(list(self.declared))
         self.realised()
         self.put(site.objects)
@@ -104,7 +103,7 @@ class Bench(Cluster):
         argv = ["ovs-appctl", "coverage/read-counter", "datapath_drop_recirc_error"]
         return sum(int(node.run(argv, timeout_s=10).checked().stdout) for node in self.lab.nodes.values())
 
-    def router_addresses(self, site: Site) -> dict[str, list[str]]:
+    def router_addresses(self, site: DeclaredSite) -> dict[str, list[str]]:
         found = {name: self.api.get(f"/v1/objects/Router/{name}") for name in site.of_kind("Router")}
         return {
             name: [each["assigned"]["address"], *each["assigned"].get("others", ()), *each.get("addresses6", ())]
@@ -112,7 +111,7 @@ class Bench(Cluster):
             if "external" in each["spec"]
         }
 
-    def northbound(self, site: Site) -> set[str]:
+    def northbound(self, site: DeclaredSite) -> set[str]:
         """Return one line for each column of each row, with names in place of the addresses that Ovenbird chose."""
         commands = [word for table in TABLES for word in ("--", "list", table)]
         output = self.central().run(["ovn-nbctl", "--format=json", *commands], timeout_s=30).checked().stdout
@@ -129,7 +128,7 @@ class Bench(Cluster):
                 lines |= {f"{table} {row['_uuid']} {column}={_text(row[column])}" for column in columns}
         return lines
 
-    def _allocated(self, site: Site) -> Iterator[tuple[str, str]]:
+    def _allocated(self, site: DeclaredSite) -> Iterator[tuple[str, str]]:
         for name, addresses in self.router_addresses(site).items():
             if site.objects["Router", name]["gateways"]["mode"] == "active-active":
                 (port,) = self.nb("Logical_Router_Port", "mac", "networks", where=[f"name={name}_2_gw_public"])

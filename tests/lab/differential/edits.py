@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tests.lab.differential.reference import Packet, Reference
-from tests.lab.differential.sites import CHOICES, Site, Spec, site_of
+from tests.lab.differential.sites import CHOICES, DeclaredSite, Spec, site_of
 
 OTHER_SITES = 12
 FIXED = {"Port": ("network", "address", "mac", "holders"), "Network": ("cidr", "cidr6", "physnet", "vlan", "router")}
@@ -22,14 +22,14 @@ class Edit:
     field: str
     spec: Spec
 
-    def applied_to(self, site: Site) -> Site:
-        return Site(site.objects | {self.key: self.spec}, site.guests)
+    def applied_to(self, site: DeclaredSite) -> DeclaredSite:
+        return DeclaredSite(site.objects | {self.key: self.spec}, site.guests)
 
     def __str__(self) -> str:
         return f"edit of {self.field} to {'/'.join(self.key)} {self.spec}"
 
 
-def edits(site: Site, dice: random.Random) -> list[Edit]:
+def edits(site: DeclaredSite, dice: random.Random) -> list[Edit]:
     """Return one edit for each field of each kind, in random order. `apply` refuses some of them."""
     by_field = defaultdict[tuple[str, str], list[Edit]](list)
     for other in (site_of(dice.randbytes(CHOICES)) for _ in range(OTHER_SITES)):
@@ -42,7 +42,7 @@ def edits(site: Site, dice: random.Random) -> list[Edit]:
     return [dice.choice(group) for group in dice.sample(list(by_field.values()), len(by_field))]
 
 
-def _towards(site: Site, other: Site) -> Iterator[Edit]:
+def _towards(site: DeclaredSite, other: DeclaredSite) -> Iterator[Edit]:
     for key, theirs in other.objects.items():
         if (own := site.objects.get(key)) is None:
             yield from [Edit(key, "existence", theirs)] if key[0] != "Port" else ()

@@ -5,7 +5,7 @@ import os
 import pytest
 from tests.lab.differential.bench import Bench
 from tests.lab.differential.probes import generate, most_varied
-from tests.lab.differential.sites import Site
+from tests.lab.differential.sites import DeclaredSite
 from tests.lab.workloads.internal_load_balancers_support import capabilities_of
 
 from ovenbird_lab.lab.lab import Lab
@@ -23,7 +23,7 @@ def bench(shared_lab: Lab) -> Bench:
 
 
 @pytest.fixture(scope="module")
-def sites(bench: Bench) -> list[Site]:
+def sites(bench: Bench) -> list[DeclaredSite]:
     generated = generate(SITES or CANDIDATES, SEED)
     capabilities = capabilities_of(bench.central())
     if not capabilities.proxies_neighbor_discovery:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from tests.lab.differential.reference import OUTSIDE, Packet, Reference, within
-from tests.lab.differential.sites import FAR, SERVICE_PORTS, SOURCE_PORTS, SPOOFED, Site, sites
+from tests.lab.differential.sites import FAR, SERVICE_PORTS, SOURCE_PORTS, SPOOFED, DeclaredSite, sites
 
 Situation = tuple[object, ...]
 SAMPLED = 3
@@ -14,9 +14,9 @@ SERVICES = (("icmp", 0), *itertools.product(("tcp", "udp"), SERVICE_PORTS))
 SERVICES += tuple(("udp", port, "", source_port) for source_port, port in SOURCE_PORTS)
 
 
-def generate(count: int, from_seed: int) -> list[Site]:
+def generate(count: int, from_seed: int) -> list[DeclaredSite]:
     """Return different sites, always the same ones for a seed."""
-    found: dict[str, Site] = {}
+    found: dict[str, DeclaredSite] = {}
 
     @seed(from_seed)
     @settings(
@@ -28,14 +28,14 @@ def generate(count: int, from_seed: int) -> list[Site]:
         suppress_health_check=list(HealthCheck),
     )
     @given(sites())
-    def collect(site: Site) -> None:
+    def collect(site: DeclaredSite) -> None:
         found[str(site)] = site
 
     collect()
     return list(found.values())[1 : count + 1]  # the first is the smallest possible
 
 
-def most_varied(candidates: list[Site], count: int) -> list[Site]:
+def most_varied(candidates: list[DeclaredSite], count: int) -> list[DeclaredSite]:
     """Return the sites that together have the most pairs of features on the path of one packet."""
     pairs = [_feature_pairs(site) for site in candidates]
     covered, chosen = set(), []
@@ -46,7 +46,7 @@ def most_varied(candidates: list[Site], count: int) -> list[Site]:
     return chosen
 
 
-def _feature_pairs(site: Site) -> set[Situation]:
+def _feature_pairs(site: DeclaredSite) -> set[Situation]:
     routers = {
         name: [port[key] for port in (spec["external"], *spec.get("further", ())) for key in port if "address" in key]
         for name, spec in site.of_kind("Router").items()

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 from ipaddress import ip_address, ip_network
 
-from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, TWIN, Site, Spec
+from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, TWIN, DeclaredSite, Spec
 
 OUTSIDE = "outside"
 
@@ -67,7 +67,7 @@ def _nth(prefix: str, number: int) -> str:
 class Reference:
     """One site. `routers` has the external addresses of the routers, some of which Ovenbird allocates."""
 
-    def __init__(self, site: Site, routers: dict[str, list[str]], *, is_twin: bool = False) -> None:
+    def __init__(self, site: DeclaredSite, routers: dict[str, list[str]], *, is_twin: bool = False) -> None:
         self.site, self.router_addresses = site, routers
         self.ports, self.networks = site.of_kind("Port"), site.of_kind("Network")
         self.routers, self.externals = site.of_kind("Router"), site.of_kind("ExternalNetwork")

@@ -1,7 +1,7 @@
 """Small sites in which the model, `ovenbird trace` and real packets once disagreed, with the packets that show it."""
 
 from tests.lab.differential.reference import OUTSIDE, Packet
-from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, Guest, Objects, Site, Spec
+from tests.lab.differential.sites import FAR, PARTNER, PUBLIC, PUBLIC6, DeclaredSite, Guest, Objects, Spec
 
 P1, P2, P3, P1_6 = "192.168.1.11", "192.168.2.12", "192.168.1.13", "2001:db8:1:0:5054:ff:fe00:11"
 FLOATING, BALANCER, VIRTUAL, BEHIND = "172.16.0.181", "172.16.0.191", "192.168.1.50", "10.67.1.1"
@@ -15,7 +15,7 @@ def router(number: int, mode: str, *, external: Spec | None = None, **fields: Sp
     return {"external": {"network": "public", **addresses, **(external or {})}, "gateways": gateways, **fields}
 
 
-def site(objects: Objects, *, net1: Spec | None = None, net2: Spec | None = None, p3: str = "running") -> Site:
+def site(objects: Objects, *, net1: Spec | None = None, net2: Spec | None = None, p3: str = "running") -> DeclaredSite:
     """Return a site in which p1 and p3 are in net1, p2 is in net2, and p1 has a floating IP and a load balancer."""
     base: Objects = {
         ("ExternalNetwork", "public"): PUBLIC | PUBLIC6,
@@ -39,7 +39,7 @@ def site(objects: Objects, *, net1: Spec | None = None, net2: Spec | None = None
         "p2": Guest(host="c1", state="running", is_serving=True),
         "p3": Guest(host="c1", state=p3, is_serving=True, extra=(VIRTUAL, BEHIND) * (("Port", "vip") in objects)),
     }
-    return Site({key: base.get(key, {}) | objects.get(key, {}) for key in base | objects}, guests)
+    return DeclaredSite({key: base.get(key, {}) | objects.get(key, {}) for key in base | objects}, guests)
 
 
 ECMP_TO_ROUTER = (
@@ -58,13 +58,13 @@ _ROUTED = {("Router", "r1"): router(1, "active-standby")}
 LAN1, LAN2 = "172.16.0.51", "172.16.0.52"
 
 
-def with_ports(base: Site, ports: dict[str, tuple[str, Spec]]) -> Site:
+def with_ports(base: DeclaredSite, ports: dict[str, tuple[str, Spec]]) -> DeclaredSite:
     """Return a site with more running workloads, each given by its host and its spec."""
     objects, guests = dict(base.objects), dict(base.guests)
     for number, (name, (host, spec)) in enumerate(ports.items(), 1):
         objects["Port", name] = {"mac": f"52:54:00:00:00:2{number}", **spec}
         guests[name] = Guest(host=host, state="running", is_serving=True)
-    return Site(objects, guests)
+    return DeclaredSite(objects, guests)
 
 
 LAYOUTS = {

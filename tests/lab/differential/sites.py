@@ -50,7 +50,7 @@ class Guest:
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class DeclaredSite:
     """Declared objects by kind and name, and workloads by port."""
 
     objects: Objects
@@ -59,30 +59,30 @@ class Site:
     def of_kind(self, kind: str) -> dict[str, Spec]:
         return {name: spec for (each, name), spec in self.objects.items() if each == kind}
 
-    def without_internal_address6(self) -> Site:
+    def without_internal_address6(self) -> DeclaredSite:
         """Return the site for an OVN whose internal load balancers support only IPv4."""
         objects = {key: dict(spec) for key, spec in self.objects.items()}
         for (kind, _), spec in objects.items():
             if kind == "LoadBalancer" and ("Network", spec["network"]) in objects:
                 spec.pop("address6", None)
-        return Site(objects, self.guests)
+        return DeclaredSite(objects, self.guests)
 
-    def without_balancers_in_vlans(self) -> Site:
+    def without_balancers_in_vlans(self) -> DeclaredSite:
         """Return the site for an OVN on which they are refused."""
         vlans = {name for name, spec in self.of_kind("Network").items() if "vlan" in spec}
         refused = {
             ("LoadBalancer", name) for name, spec in self.of_kind("LoadBalancer").items() if spec["network"] in vlans
         }
-        return Site({key: spec for key, spec in self.objects.items() if key not in refused}, self.guests)
+        return DeclaredSite({key: spec for key, spec in self.objects.items() if key not in refused}, self.guests)
 
-    def without_domains(self) -> Site:
+    def without_domains(self) -> DeclaredSite:
         """Return the site for an OVN on which they are refused beside security groups."""
         grouped = {spec["network"] for spec in self.of_kind("Port").values() if "security_groups" in spec}
         objects = {key: dict(spec) for key, spec in self.objects.items()}
         for name, spec in self.of_kind("Network").items():
             if (name in grouped or "security_groups" in spec) and spec.keys() & {"router", "vlan"}:
                 objects["Network", name].pop("domain", None)
-        return Site(objects, self.guests)
+        return DeclaredSite(objects, self.guests)
 
     def __str__(self) -> str:
         return "\n".join((manifest(self.objects), *(f"# {name}: {guest}" for name, guest in self.guests.items())))
@@ -97,7 +97,7 @@ class _Builder:
 
     def __init__(self, choices: bytes) -> None:
         self.choices = iter(choices)
-        self.site = Site({}, {})
+        self.site = DeclaredSite({}, {})
         self.has_ipv6 = self.chance(70)
 
     def fraction(self) -> float:
@@ -116,7 +116,7 @@ class _Builder:
     def maybe(self, percent: int, **fields: Any) -> Spec:
         return fields if self.chance(percent) else {}
 
-    def build(self) -> Site:
+    def build(self) -> DeclaredSite:
         objects = self.site.objects
         objects["ExternalNetwork", "public"] = PUBLIC | (PUBLIC6 if self.has_ipv6 else {})
         objects["ExternalNetwork", "partner"] = PARTNER
@@ -305,10 +305,10 @@ class _Builder:
         self.site.objects["FloatingIP", f"fip{number}"] = spec | self.maybe(25, stateless=True)
 
 
-def site_of(choices: bytes) -> Site:
+def site_of(choices: bytes) -> DeclaredSite:
     return _Builder(choices).build()
 
 
-def sites() -> st.SearchStrategy[Site]:
+def sites() -> st.SearchStrategy[DeclaredSite]:
     """One byte for each choice. Hypothesis mixes the source's constants into integers, so seeds would not last."""
     return st.binary(min_size=CHOICES, max_size=CHOICES).map(site_of)

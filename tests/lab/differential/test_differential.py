@@ -18,7 +18,7 @@ from tests.lab.differential.generated_support import SEED, SITES, VARIED_SITES, 
 from tests.lab.differential.probes import situations
 from tests.lab.differential.reference import OUTSIDE, Outcome, Packet, Reference, within
 from tests.lab.differential.regressions import ECMP_TO_ROUTER, REGRESSIONS
-from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, TWIN, Site
+from tests.lab.differential.sites import EXTERNAL_PREFIXES, LAB_FILE, PINNED, SPOOFED, TWIN, DeclaredSite
 from tests.lab.differential.wire import Seen, Wire
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
@@ -42,7 +42,7 @@ AGREEING_ROUNDS = 2
 @pytest.mark.parametrize(
     "number", [pytest.param(number, marks=[pytest.mark.ci] * (number == 0)) for number in range(SITES or VARIED_SITES)]
 )
-def test_site(bench: Bench, sites: list[Site], number: int) -> None:
+def test_site(bench: Bench, sites: list[DeclaredSite], number: int) -> None:
     if bench.declared != sites[number - 1].objects:
         bench.declare_at_once(sites[number - 1])
     if found := disagreements(bench, sites[number], random.Random(f"{SEED} {number}")):
@@ -50,7 +50,7 @@ def test_site(bench: Bench, sites: list[Site], number: int) -> None:
 
 
 @pytest.mark.parametrize(("site", "packets"), REGRESSIONS.values(), ids=REGRESSIONS)
-def test_regression(bench: Bench, site: Site, packets: list[Packet]) -> None:
+def test_regression(bench: Bench, site: DeclaredSite, packets: list[Packet]) -> None:
     bench.declare_at_once(site)
     model = Reference(site, bench.router_addresses(site))
     with bench.running(model) as wire:
@@ -73,7 +73,7 @@ def test_ipv6_trace_succeeds_when_only_one_gateway_knows_the_next_router(bench: 
             assert any(trace_agrees(traced, packet, each) for each in model.outcomes(packet)), traced
 
 
-def disagreements(bench: Bench, site: Site, dice: random.Random) -> list[str]:
+def disagreements(bench: Bench, site: DeclaredSite, dice: random.Random) -> list[str]:
     bench.declare_by_edits(site, dice)
     edited = bench.northbound(site)
     found = check_traffic(bench, site, dice)
@@ -82,7 +82,7 @@ def disagreements(bench: Bench, site: Site, dice: random.Random) -> list[str]:
     return found + sorted(f"{'edits' if line in edited else 'at once'} only: {line}" for line in edited ^ at_once)
 
 
-def check_traffic(bench: Bench, site: Site, dice: random.Random) -> list[str]:
+def check_traffic(bench: Bench, site: DeclaredSite, dice: random.Random) -> list[str]:
     model = Reference(site, bench.router_addresses(site))
     groups = [dice.sample(each, min(len(each), PACKETS_PER_SITUATION)) for each in situations(model).values()]
     with bench.running(model) as wire:

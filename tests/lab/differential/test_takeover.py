@@ -7,7 +7,7 @@ import pytest
 from tests.lab.differential.bench import Bench
 from tests.lab.differential.generated_support import SITES, VARIED_SITES, bench, sites
 from tests.lab.differential.reference import Reference
-from tests.lab.differential.sites import LAB_FILE, Site
+from tests.lab.differential.sites import LAB_FILE, DeclaredSite
 from tests.lab.gateways.takeover_support import Flow, computing, copies, events, flows, has_nothing_of_ours
 from tests.lab.labs import Topology, await_healthy
 from tests.waiting import eventually_sync
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE + SETTI
 
 
 @pytest.mark.parametrize("number", range(SITES or VARIED_SITES))
-def test_committed_flows_equal_those_of_ovn_controller(bench: Bench, sites: list[Site], number: int) -> None:
+def test_committed_flows_equal_those_of_ovn_controller(bench: Bench, sites: list[DeclaredSite], number: int) -> None:
     await_healthy(bench.lab)
     bench.declare_at_once(sites[number])
     with bench.running(Reference(sites[number], bench.router_addresses(sites[number]))):

@@ -7,7 +7,7 @@ import os
 import re
 from collections import Counter
 
-from tests.lab.cluster.site import OUTSIDE, Site, quiet
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, quiet
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -102,7 +102,7 @@ def _prepare(lab):
 LARGE = Topology.of(LAB_FILE, prepare=_prepare)
 
 
-class LargeSite(Site):
+class LargeSite(RunningCluster):
     """The running cluster."""
 
     def shell(self, host, script):

@@ -10,7 +10,7 @@ import time
 from collections import Counter
 
 import pytest
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 from tests.lab.drift.changes import AREAS, REINSTALL, RESTART
 from tests.lab.drift.traffic import EVERYTHING, Traffic
 from tests.waiting import eventually_sync
@@ -25,7 +25,7 @@ UNRELATED = re.compile(r"CPU|BFD is slowed|failed over repeatedly|is lagging|hol
 
 @pytest.fixture(scope="module")
 def traffic(shared_lab):
-    return Traffic(Site(shared_lab))
+    return Traffic(RunningCluster(shared_lab))
 
 
 def findings(site):

@@ -7,7 +7,7 @@ import select
 import socket
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, R1, Site
+from tests.lab.cluster.site import OUTSIDE, R1, RunningCluster
 from tests.lab.drift.changes import output
 from tests.lab.drift.traffic import ECHO, EVERYTHING, Traffic, udp_socket
 from tests.lab.labs import IN_GUEST
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(EVERYTHING)]
 
 @pytest.fixture(scope="module")
 def traffic(shared_lab):
-    return Traffic(Site(shared_lab))
+    return Traffic(RunningCluster(shared_lab))
 
 
 def connect(site, count):

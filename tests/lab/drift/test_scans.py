@@ -5,7 +5,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, own_address6, ping
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, own_address6, ping
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -46,7 +46,7 @@ FLOODS = {
 
 
 def _prepare(lab):
-    site = Site(lab)
+    site = RunningCluster(lab)
     site.apply(DECLARED)
     for port in ("a", "b"):
         assert site.cli("port", "attach", port, "--node", "h1", "--wait").status == 0

@@ -14,7 +14,7 @@ from tests.lab.cluster.site import (
     OUTSIDE,
     OUTSIDE_VLAN,
     SMALL,
-    Site,
+    RunningCluster,
     own_address6,
 )
 from tests.lab.differential.wire import entered
@@ -65,7 +65,7 @@ DISCOVER += bytes.fromhex("63825363350101ff")
 
 def _prepare(lab):
     SMALL.prepare(lab)
-    site = Site(lab)
+    site = RunningCluster(lab)
     site.delete(("Router", "r2"), ("Router", "r3"))
     site.apply("\n---\n".join([*DECLARED.strip().splitlines(), BALANCER]))
     for port in ("rack1", "rack2"):

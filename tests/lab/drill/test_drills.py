@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTAGE_DETECTIONS, Site
+from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTAGE_DETECTIONS, RunningCluster
 from tests.lab.cluster.status.drills_support import drill_objects
 from tests.lab.labs import GATEWAY_PAIR, await_healthy
 from tests.lab.verdicts import require_pass
@@ -22,15 +22,15 @@ PUBLIC = DECLARED.partition("---")[0]
 
 
 @pytest.fixture
-def breakable(lab: Lab) -> Site:
+def breakable(lab: Lab) -> RunningCluster:
     """The lab, healthy. Drills heal their own faults."""
-    site = Site(lab)
+    site = RunningCluster(lab)
     site.apply(PUBLIC)
     await_healthy(lab)
     return site
 
 
-def run_drill(site: Site, name: str, reports: Path, *options: str) -> dict:
+def run_drill(site: RunningCluster, name: str, reports: Path, *options: str) -> dict:
     """Run a drill once, and return its result if it has passed."""
     words = ("drill", "run", name, "-o", "json", "--retries", "0", "--reports", str(reports), *options)
     done = site.cli(*words, timeout_s=240)
@@ -49,7 +49,7 @@ def nothing_forbidden_passed(found: dict) -> bool:
 
 
 @pytest.mark.ci
-def test_gateway_crash_reports_the_outage_seen_by_workloads(breakable: Site, tmp_path: Path) -> None:
+def test_gateway_crash_reports_the_outage_seen_by_workloads(breakable: RunningCluster, tmp_path: Path) -> None:
     breakable.apply(DUAL_PUBLIC)
     try:
         found = run_drill(breakable, "gateway-crash", tmp_path, "--security-groups")
@@ -68,7 +68,9 @@ def test_gateway_crash_reports_the_outage_seen_by_workloads(breakable: Site, tmp
     assert drill_objects(breakable) == []
 
 
-def test_long_connections_survive_a_failover_on_every_documented_path(breakable: Site, tmp_path: Path) -> None:
+def test_long_connections_survive_a_failover_on_every_documented_path(
+    breakable: RunningCluster, tmp_path: Path
+) -> None:
     found = run_drill(breakable, "gateway-session", tmp_path)
     paths = ("snat", "floating-ip", "floating-ip-in", "stateless", "stateless-in", "distributed", "plain", "plain-in")
     names = {f"{path}-{kind}" for path in paths for kind in ("tcp", "download")}
@@ -84,7 +86,7 @@ def test_long_connections_survive_a_failover_on_every_documented_path(breakable:
     assert "10.213" not in breakable.outside.run(["ip", "route"]).stdout
 
 
-def test_gateway_drain_leaves_nothing_drained(breakable: Site, tmp_path: Path) -> None:
+def test_gateway_drain_leaves_nothing_drained(breakable: RunningCluster, tmp_path: Path) -> None:
     found = run_drill(breakable, "gateway-drain", tmp_path)
     assert [event["what"] for event in found["timeline"] if event["kind"] == "fault.verified"]
     assert not [one for one in breakable.api.get("/v1/gateways")["gateways"] if one["drained"]]

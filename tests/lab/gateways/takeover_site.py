@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Iterator
 
-from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Fault
@@ -34,18 +34,18 @@ HOSTS = {"client": "n1", "server": "n1", "local": "g2"}
 
 
 def prepare(lab: Lab) -> None:
-    site = Site(lab)
+    site = RunningCluster(lab)
     site.apply(DECLARED)
     for port, host in HOSTS.items():
         assert site.cli("port", "attach", port, "--node", host, "--static", "--wait").status == 0
 
 
-def forwards(site: Site) -> bool:
+def forwards(site: RunningCluster) -> bool:
     senders = (site.lab.node(HOSTS[port]).workload(port) for port in ("client", "local"))
     return all(ping(sender, OUTSIDE) for sender in senders) and ping(site.outside, FLOATING)
 
 
-def move_to(site: Site, gateway: str) -> None:
+def move_to(site: RunningCluster, gateway: str) -> None:
     """It is refused while the gateway's hold-down after the previous test lasts."""
     eventually_sync(lambda: site.cli("gateway", "move", "r", "--to", gateway, "--wait").status == 0, within_s=10)
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.cluster.gateways.failover_support import outages_ms
-from tests.lab.cluster.site import SPACING_MS, Site, ping, quiet
+from tests.lab.cluster.site import SPACING_MS, RunningCluster, ping, quiet
 from tests.lab.gateways.bgp_support import filtered
 from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
@@ -93,7 +93,7 @@ STREAMS = (
 )
 
 
-class Routed(Site):
+class Routed(RunningCluster):
     """The cluster and the upstream host's view of it."""
 
     def central(self) -> Node:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.cluster.hosts.switch_restart_support import serving
-from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.cluster.site import RunningCluster, ping, quiet
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
 
@@ -63,7 +63,7 @@ spec: {{network: blue}}
 """
 
 
-class Four(Site):
+class Four(RunningCluster):
     """The lab, with one central host."""
 
     declared: dict[str, list[str]]
@@ -165,7 +165,7 @@ def test_router_honors_its_gateway_count_and_zones(site: Four) -> None:
         site.delete(("Router", "zoned"))
 
 
-def test_the_only_single_point_of_failure_is_named(site: Site) -> None:
+def test_the_only_single_point_of_failure_is_named(site: RunningCluster) -> None:
     done = site.cli("check", "-o", "json")
     assert [(one["rule"], one["subject"]) for one in done.json["findings"]] == [("database.single", "c1")]
 
@@ -202,7 +202,7 @@ def test_routers_of_a_lost_gateway_fail_over_to_the_other_zone_and_it_drops_to_l
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-def gateway(site: Site, name: str) -> dict[str, object]:
+def gateway(site: RunningCluster, name: str) -> dict[str, object]:
     """Return the API's description of a gateway."""
     return next(one for one in site.api.get("/v1/gateways")["gateways"] if one["name"] == name)
 
@@ -258,13 +258,13 @@ def test_only_forwarding_and_bfd_threads_have_realtime_priority(site: Four) -> N
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-def order(site: Site, router: str) -> list[str]:
+def order(site: RunningCluster, router: str) -> list[str]:
     """Return the gateways of a router in NB, highest priority first."""
     shown = site.api.get("/v1/gateways")["routers"]
     return next((list(one["order"]) for one in shown if one["name"] == router), [])
 
 
-def router_preferring(site: Site, gateway: str) -> str:
+def router_preferring(site: RunningCluster, gateway: str) -> str:
     """Return a router whose active and preferred gateway is this one."""
     shown = site.api.get("/v1/gateways")["routers"]
     own = (one for one in shown if one["active"] == one["home"] == one["order"][0] == gateway)
@@ -389,7 +389,7 @@ while time.monotonic() < end_s:
 
 
 @contextlib.contextmanager
-def cpu_starved(site: Site, name: str) -> Iterator[None]:
+def cpu_starved(site: RunningCluster, name: str) -> Iterator[None]:
     """Periodically deprive a host's ovs-vswitchd of its CPU for a quarter of a second."""
     pid = site.lab.node(name).daemon("vswitchd").pid
     before = os.sched_getaffinity(pid)

@@ -4,7 +4,7 @@ import re
 import shlex
 
 import pytest
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import RunningCluster, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology
 from tests.lab.site.layout import host_with
@@ -62,21 +62,21 @@ ip link set br-own up
 
 
 @pytest.fixture(scope="module")
-def site(shared_lab: Lab) -> Site:
-    return Site(shared_lab)
+def site(shared_lab: Lab) -> RunningCluster:
+    return RunningCluster(shared_lab)
 
 
-def findings(site: Site, rule: str) -> list[dict]:
+def findings(site: RunningCluster, rule: str) -> list[dict]:
     return [finding for finding in site.cli("check", "-o", "json").json["findings"] if finding["rule"] == rule]
 
 
-def run_repair(site: Site, finding: dict) -> None:
+def run_repair(site: RunningCluster, finding: dict) -> None:
     repair = finding["repair"]
     assert repair["command"] in finding["hint"]
     shell(site.lab.node(repair["host"] or "c1"), repair["command"])
 
 
-def await_healthy(site: Site) -> None:
+def await_healthy(site: RunningCluster) -> None:
     def is_healthy() -> bool:
         status = site.status()
         assert status["verdict"] == "healthy", status["reasons"]
@@ -85,7 +85,7 @@ def await_healthy(site: Site) -> None:
     eventually_sync(is_healthy, within_s=90, every_s=1)
 
 
-def test_imported_rows_work_after_the_printed_advice(site: Site) -> None:
+def test_imported_rows_work_after_the_printed_advice(site: RunningCluster) -> None:
     warnings = shell(site.central(), IMPORT)
     assert "old-a, old-b" in warnings
     shell(site.central(), NEW_GATEWAYS)
@@ -107,7 +107,7 @@ def test_imported_rows_work_after_the_printed_advice(site: Site) -> None:
     await_healthy(site)
 
 
-def test_router_on_another_systems_bridge_answers_after_a_repair_of_the_mappings(site: Site) -> None:
+def test_router_on_another_systems_bridge_answers_after_a_repair_of_the_mappings(site: RunningCluster) -> None:
     g2, rows = site.lab.node("g2"), ROUTER.format(name="theirs", physnet="ownbr0", subnet="10.10.10", byte=40)
     shell(site.central(), shlex.join(["ovn-nbctl", *rows.split(), "--", "lrp-set-gateway-chassis", "theirs-gw", "g2"]))
     shell(g2, OWN_BRIDGE)

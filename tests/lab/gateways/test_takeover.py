@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, ping
 from tests.lab.gateways.takeover_site import BALANCER, DELETED, LAB_FILE, during, forwards, move_to, prepare
 from tests.lab.gateways.takeover_support import computing, copies, events, has_nothing_of_ours, northd_paused, own_flows
 from tests.lab.guest_events import shell
@@ -28,8 +28,8 @@ def await_prepared(standby: Node, ports: int = 1, *, since: int = 0) -> None:
 
 
 @pytest.fixture
-def site(shared_lab: Lab) -> Iterator[Site]:
-    site, standby = Site(shared_lab), shared_lab.node("g2")
+def site(shared_lab: Lab) -> Iterator[RunningCluster]:
+    site, standby = RunningCluster(shared_lab), shared_lab.node("g2")
     await_healthy(site.lab)
     move_to(site, "g2")
     reports = len(events(standby, PREPARED))
@@ -43,7 +43,7 @@ def site(shared_lab: Lab) -> Iterator[Site]:
 
 
 @pytest.mark.parametrize("fault", [pytest.param("power", marks=pytest.mark.ci), "uplink"])
-def test_standby_forwards_while_its_ovn_controller_is_still_computing(site: Site, fault: str) -> None:
+def test_standby_forwards_while_its_ovn_controller_is_still_computing(site: RunningCluster, fault: str) -> None:
     standby = site.lab.node("g2")
     assert has_nothing_of_ours(standby)
     with computing(standby):
@@ -59,7 +59,7 @@ def test_standby_forwards_while_its_ovn_controller_is_still_computing(site: Site
     assert has_nothing_of_ours(standby)
 
 
-def priorities_in_sb(site: Site) -> dict[str, int]:
+def priorities_in_sb(site: RunningCluster) -> dict[str, int]:
     return {
         row["external_ids"]["chassis-name"]: row["priority"]
         for row in site.sb("HA_Chassis", "external_ids", "priority")
@@ -67,7 +67,7 @@ def priorities_in_sb(site: Site) -> dict[str, int]:
 
 
 @pytest.mark.ci
-def test_routers_leave_a_dead_uplink_before_ovn_northd_has_computed(site: Site) -> None:
+def test_routers_leave_a_dead_uplink_before_ovn_northd_has_computed(site: RunningCluster) -> None:
     active = site.lab.node("g1")
     yields = events(active, "uplink.yielded")
     with northd_paused(site.lab.node("c1")):
@@ -78,14 +78,14 @@ def test_routers_leave_a_dead_uplink_before_ovn_northd_has_computed(site: Site) 
     assert events(active, "uplink.yielded") == yields
 
 
-def test_ovn_northd_corrects_a_priority_that_has_reached_sb_too_late(site: Site) -> None:
+def test_ovn_northd_corrects_a_priority_that_has_reached_sb_too_late(site: RunningCluster) -> None:
     before = priorities_in_sb(site)
     row = "$(ovn-sbctl --bare --columns=_uuid find HA_Chassis external_ids:chassis-name=g2)"
     shell(site.lab.node("c1"), f"ovn-sbctl set HA_Chassis {row} priority=1")
     eventually_sync(lambda: priorities_in_sb(site) == before, within_s=2)
 
 
-def test_flows_are_deleted_when_bfd_returns_before_ovn_controller_has_noticed(site: Site) -> None:
+def test_flows_are_deleted_when_bfd_returns_before_ovn_controller_has_noticed(site: RunningCluster) -> None:
     standby = site.lab.node("g2")
     with during(Stop(lab=site.lab, node="c1", daemon="agent")), computing(standby):
         with during(Partition(lab=site.lab, nodes=("g1",), peers=("g2",))):
@@ -94,7 +94,7 @@ def test_flows_are_deleted_when_bfd_returns_before_ovn_controller_has_noticed(si
     eventually_sync(lambda: forwards(site), within_s=5)
 
 
-def test_standby_commits_nothing_if_it_is_put_ahead_of_a_gateway_that_works(site: Site) -> None:
+def test_standby_commits_nothing_if_it_is_put_ahead_of_a_gateway_that_works(site: RunningCluster) -> None:
     standby, central = site.lab.node("g2"), site.lab.node("c1")
     row = "$(ovn-nbctl --bare --columns=_uuid find HA_Chassis chassis_name=g2)"
     with during(Stop(lab=site.lab, node="c1", daemon="agent")), computing(standby):
@@ -103,14 +103,14 @@ def test_standby_commits_nothing_if_it_is_put_ahead_of_a_gateway_that_works(site
         shell(central, f"ovn-nbctl --wait=sb set HA_Chassis {row} priority=90")
 
 
-def test_standby_that_loses_all_tunnels_commits_nothing(site: Site) -> None:
+def test_standby_that_loses_all_tunnels_commits_nothing(site: RunningCluster) -> None:
     standby = site.lab.node("g2")
     before = events(standby, COMMITTED)
     with computing(standby), during(Partition(lab=site.lab, nodes=("g2",))):
         stays_true(lambda: events(standby, COMMITTED) == before, for_s=3)
 
 
-def test_next_agent_deletes_the_flows_and_groups_of_one_that_has_died(site: Site) -> None:
+def test_next_agent_deletes_the_flows_and_groups_of_one_that_has_died(site: RunningCluster) -> None:
     standby = site.lab.node("g2")
     with computing(standby):
         PowerOff(lab=site.lab, node="g1").inject()
@@ -123,7 +123,7 @@ def test_next_agent_deletes_the_flows_and_groups_of_one_that_has_died(site: Site
     assert forwards(site)
 
 
-def test_flows_last_from_the_commit_of_an_old_bundle_and_expire_without_the_agent(site: Site) -> None:
+def test_flows_last_from_the_commit_of_an_old_bundle_and_expire_without_the_agent(site: RunningCluster) -> None:
     standby = site.lab.node("g2")
     stays_true(lambda: has_nothing_of_ours(standby), for_s=SECOND_COPY_S + 2 * POLL_S + LIFETIME_S, every_s=5)
     with computing(standby):
@@ -136,7 +136,7 @@ def test_flows_last_from_the_commit_of_an_old_bundle_and_expire_without_the_agen
     crash.heal()
 
 
-def test_floating_ip_that_the_active_gateway_has_kept_after_its_deletion_is_not_revived(site: Site) -> None:
+def test_floating_ip_that_the_active_gateway_has_kept_after_its_deletion_is_not_revived(site: RunningCluster) -> None:
     active, standby = site.lab.node("g1"), site.lab.node("g2")
     reports = len(events(standby, PREPARED))
     site.apply(f"{{kind: FloatingIP, name: gone, spec: {{network: ext, port: client, address: {DELETED}}}}}")
@@ -150,7 +150,7 @@ def test_floating_ip_that_the_active_gateway_has_kept_after_its_deletion_is_not_
             stays_true(lambda: has_nothing_of_ours(standby), for_s=2)
 
 
-def test_route_that_the_standby_has_kept_after_its_deletion_is_not_revived(site: Site) -> None:
+def test_route_that_the_standby_has_kept_after_its_deletion_is_not_revived(site: RunningCluster) -> None:
     standby, central = site.lab.node("g2"), site.lab.node("c1")
     reports = len(events(standby, PREPARED))
     shell(central, f"ovn-nbctl --wait=hv lr-route-add r 192.0.2.0/24 {OUTSIDE}")
@@ -162,7 +162,7 @@ def test_route_that_the_standby_has_kept_after_its_deletion_is_not_revived(site:
             stays_true(lambda: has_nothing_of_ours(standby), for_s=2)
 
 
-def test_new_port_leaves_the_takeover_prepared(site: Site) -> None:
+def test_new_port_leaves_the_takeover_prepared(site: RunningCluster) -> None:
     standby = site.lab.node("g2")
     with computing(standby):
         site.apply("{kind: Port, name: another, spec: {network: net}}")
@@ -171,7 +171,7 @@ def test_new_port_leaves_the_takeover_prepared(site: Site) -> None:
         eventually_sync(lambda: copies(standby), within_s=3)
 
 
-def test_bundles_of_a_former_ovn_controller_are_replaced(site: Site) -> None:
+def test_bundles_of_a_former_ovn_controller_are_replaced(site: RunningCluster) -> None:
     standby = site.lab.node("g2")
     reports = len(events(standby, PREPARED))
     Kill(lab=site.lab, node="g2", daemon="ovn-controller").inject()

@@ -7,7 +7,7 @@ blocked the host's traffic through it.
 """
 
 import pytest
-from tests.lab.cluster.site import Site, ping, quiet
+from tests.lab.cluster.site import RunningCluster, ping, quiet
 from tests.lab.hosts.one_card_support import DECLARED, FLOATING, OUTSIDE
 from tests.lab.labs import Topology
 from tests.waiting import eventually_sync
@@ -34,8 +34,8 @@ def address_interfaces(node: Node) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def site(shared_lab: Lab) -> Site:
-    site = Site(shared_lab)
+def site(shared_lab: Lab) -> RunningCluster:
+    site = RunningCluster(shared_lab)
     site.lab.node("h3").run(["nft", DROP_BRIDGE_INPUT]).checked()
     site.lab.start_cluster()
     eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=60, every_s=1)
@@ -44,7 +44,7 @@ def site(shared_lab: Lab) -> Site:
     return site
 
 
-def test_workloads_hosts_and_upstream_reach_each_other_over_a_single_nic(site: Site) -> None:
+def test_workloads_hosts_and_upstream_reach_each_other_over_a_single_nic(site: RunningCluster) -> None:
     h2 = site.lab.node("h2")
     eventually_sync(lambda: ping(h2.workload("vm1"), OUTSIDE), within_s=60)
     assert ping(site.outside, FLOATING)
@@ -52,7 +52,7 @@ def test_workloads_hosts_and_upstream_reach_each_other_over_a_single_nic(site: S
     assert [address_interfaces(site.lab.node(name)) for name in ("c1", "h2")] == [["br-ext"], ["br-ext"]]
 
 
-def test_address_returns_to_the_bridge_after_host_networking_is_reapplied(site: Site) -> None:
+def test_address_returns_to_the_bridge_after_host_networking_is_reapplied(site: RunningCluster) -> None:
     h2 = site.lab.node("h2")
     assert h2.spec is not None
     h2.run(["ip", "address", "del", f"{h2.spec.address}/24", "dev", "br-ext"]).checked()
@@ -62,7 +62,7 @@ def test_address_returns_to_the_bridge_after_host_networking_is_reapplied(site: 
     eventually_sync(lambda: ping(h2.workload("vm1"), OUTSIDE), within_s=20)
 
 
-def test_host_that_loses_connectivity_rolls_back_its_uplink(site: Site) -> None:
+def test_host_that_loses_connectivity_rolls_back_its_uplink(site: RunningCluster) -> None:
     h3 = site.lab.node("h3")
     eventually_sync(lambda: ping(h3, site.lab.spec.nodes[0].address), within_s=150, every_s=1)
     assert "br-ext" not in address_interfaces(h3)

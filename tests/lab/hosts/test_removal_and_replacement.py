@@ -38,7 +38,7 @@ ROUTER = """
 """
 
 
-class Site:
+class ChangingCluster:
     """c1, which is never removed, and three central gateways that take turns in leaving."""
 
     def __init__(self, lab: Lab) -> None:
@@ -139,7 +139,7 @@ class Site:
 
 
 @contextmanager
-def moves_held(site: Site) -> Iterator[None]:
+def moves_held(site: ChangingCluster) -> Iterator[None]:
     """Keep routers where they are. An agent would restart a suspended daemon at once, but not a paused ovn-northd."""
     nodes = [site.lab.node(name) for name in site.hosts()]
     control = ["ovs-appctl", "-T", "5", "-t", "/run/ovn/ovn-northd.ctl"]
@@ -153,15 +153,15 @@ def moves_held(site: Site) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def site(shared_lab: Lab) -> Site:
+def site(shared_lab: Lab) -> ChangingCluster:
     """Every test starts and ends with two or three gateways."""
-    made = Site(shared_lab)
+    made = ChangingCluster(shared_lab)
     made.ask("/v1/apply", {"documents": [{"text": ROUTER}]})
     eventually_sync(lambda: "error" not in made.declare("c4", roles=ROLES), within_s=30, every_s=1)
     return made
 
 
-def test_removal_ends_with_the_last_member_although_its_command_and_its_agent_are_killed(site: Site) -> None:
+def test_removal_ends_with_the_last_member_although_its_command_and_its_agent_are_killed(site: ChangingCluster) -> None:
     staying = ["c1", *site.complete()]
     target = site.lab.node(site.active())
     staying.remove(target.name)
@@ -176,7 +176,9 @@ def test_removal_ends_with_the_last_member_although_its_command_and_its_agent_ar
     eventually_sync(lambda: not is_member(target), within_s=60)
 
 
-def test_replacement_waits_without_its_command_excludes_other_changes_and_passes_the_settings_on(site: Site) -> None:
+def test_replacement_waits_without_its_command_excludes_other_changes_and_passes_the_settings_on(
+    site: ChangingCluster,
+) -> None:
     new = site.spare()
     old, other = site.settle()
     assert "error" not in site.declare(old, zone="east", weight=7)
@@ -195,7 +197,7 @@ def test_replacement_waits_without_its_command_excludes_other_changes_and_passes
     assert {key: site.hosts()[new.name][key] for key in ("zone", "weight")} == {"zone": "east", "weight": 7}
 
 
-def test_aborted_removal_undrains_its_host(site: Site) -> None:
+def test_aborted_removal_undrains_its_host(site: ChangingCluster) -> None:
     gateways, target = site.settle(), site.active()
     with moves_held(site), site.started("host", "remove", target) as (id_, _):
         eventually_sync(lambda: site.drained() == [target], within_s=30)
@@ -204,7 +206,7 @@ def test_aborted_removal_undrains_its_host(site: Site) -> None:
     assert (site.drained(), site.settle()) == ([], gateways)
 
 
-def test_upgrade_excludes_the_removal_of_a_host_whose_agent_alone_is_down(site: Site) -> None:
+def test_upgrade_excludes_the_removal_of_a_host_whose_agent_alone_is_down(site: ChangingCluster) -> None:
     upgraded, other = site.settle()[:2]
     assert "error" not in site.run("upgrade", "host", upgraded, "--again")
     id_ = site.newest()["id"]
@@ -218,7 +220,7 @@ def test_upgrade_excludes_the_removal_of_a_host_whose_agent_alone_is_down(site: 
         site.run("operation", "abort", id_)
 
 
-def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: Site) -> None:
+def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: ChangingCluster) -> None:
     spare = site.spare()
     pair = site.settle()
     with ThreadPoolExecutor(2) as pool:
@@ -228,7 +230,7 @@ def test_of_two_crossed_removals_one_completes_and_nothing_stays_drained(site: S
     site.add(spare)
 
 
-def test_another_host_finishes_a_removal_whose_agent_stays_down(site: Site) -> None:
+def test_another_host_finishes_a_removal_whose_agent_stays_down(site: ChangingCluster) -> None:
     gateways, target = site.complete(), site.active()
     executor = next(site.lab.node(name) for name in gateways if name != target)
     with moves_held(site), site.started("host", "remove", target, on=executor.name) as run:
@@ -241,7 +243,9 @@ def test_another_host_finishes_a_removal_whose_agent_stays_down(site: Site) -> N
 
 
 @pytest.mark.destructive
-def test_dead_host_is_replaced_during_a_pause_and_the_wait_for_its_successor_blocks_nothing(site: Site) -> None:
+def test_dead_host_is_replaced_during_a_pause_and_the_wait_for_its_successor_blocks_nothing(
+    site: ChangingCluster,
+) -> None:
     new = site.spare()
     old, other = site.settle()
     site.declare(old, weight=9)

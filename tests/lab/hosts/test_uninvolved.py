@@ -36,7 +36,7 @@ DETACHED = row_uuid("Object", "Port/vm4")
 """One test detaches this port from n2, which monitors it until its next look at the switch, during any later test."""
 
 
-class Site:
+class TwoTenants:
     """n1 has workloads on the network blue, n2 on red, and each network has its own router. n3 has not joined."""
 
     def __init__(self, lab: Lab) -> None:
@@ -83,9 +83,9 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(shared_lab: Lab) -> Site:
+def site(shared_lab: Lab) -> TwoTenants:
     shared_lab.start_cluster(without={"n3"})
-    site = Site(shared_lab)
+    site = TwoTenants(shared_lab)
     # The only central agent restarts its tasks when the gateway has joined.
     eventually_sync(site.is_healthy, within_s=WITHIN_S)
     for number, name in enumerate(("blue", "red")):
@@ -98,7 +98,7 @@ def site(shared_lab: Lab) -> Site:
     return site
 
 
-def test_changes_of_other_workloads_reach_only_their_host(site: Site) -> None:
+def test_changes_of_other_workloads_reach_only_their_host(site: TwoTenants) -> None:
     with site.messages() as sent:
         site.apply(document("Port", "unattached", {"network": "blue"}), document("SecurityGroup", "web", {}))
         site.apply(document("Network", "red", {"cidr": "192.168.1.0/24", "router": "red", "mtu": 1400}))
@@ -108,20 +108,20 @@ def test_changes_of_other_workloads_reach_only_their_host(site: Site) -> None:
     assert (sent["n1"], sent["g1"]) == ([], [])
 
 
-def test_change_of_a_router_reaches_only_the_gateways_and_the_hosts_behind_it(site: Site) -> None:
+def test_change_of_a_router_reaches_only_the_gateways_and_the_hosts_behind_it(site: TwoTenants) -> None:
     with site.messages() as sent:
         site.apply(document("Router", "red", {"routes": [{"to": "10.9.0.0/24", "via": "192.168.1.99"}]}))
     assert (len(sent["n1"]), len(sent["n2"]), len(sent["g1"])) == (0, 1, 1)
 
 
-def test_workload_follows_a_change_of_its_network(site: Site) -> None:
+def test_workload_follows_a_change_of_its_network(site: TwoTenants) -> None:
     site.apply(document("Network", "blue", {"cidr": "192.168.0.0/24", "router": "blue", "mtu": 1300}))
     show = ["ip", "-n", "vm1", "link"]
     eventually_sync(lambda: "mtu 1300" in site.lab.node("n1").run(show).stdout, within_s=WITHIN_S)
     wait_attached(site.api, ["vm1"], WITHIN_S)
 
 
-def test_request_reaches_only_the_hosts_that_it_names(site: Site) -> None:
+def test_request_reaches_only_the_hosts_that_it_names(site: TwoTenants) -> None:
     with site.messages() as sent:
         pings = site.api.post("/v1/connectivity", {"ports": ["vm2", "vm3"]})["pings"]
     assert {(ping["host"], ping["state"]) for ping in pings} == {("n2", "answered")}
@@ -129,14 +129,14 @@ def test_request_reaches_only_the_hosts_that_it_names(site: Site) -> None:
     assert (sent["n1"], sent["g1"]) == ([], [])
 
 
-def test_logs_do_not_pass_through_the_database(site: Site) -> None:
+def test_logs_do_not_pass_through_the_database(site: TwoTenants) -> None:
     with site.messages():
         hosts = site.api.post("/v1/hosts/logs", {})["hosts"]
     assert all("ovn-controller.log" in hosts[name]["logs"] for name in ("g1", "n1", "n2")), hosts
     assert not re.search(r'packed\\": \\"[^\\]', site.logged)
 
 
-def test_compute_host_hears_of_a_change_of_a_gateway_but_not_of_another_compute_host(site: Site) -> None:
+def test_compute_host_hears_of_a_change_of_a_gateway_but_not_of_another_compute_host(site: TwoTenants) -> None:
     with site.messages() as sent:
         site.lab.join("n3")
         await_healthy(site.lab)

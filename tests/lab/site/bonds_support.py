@@ -1,17 +1,17 @@
 """What `test_bonds.py` shares with other tests."""
 
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 from tests.lab.guest_events import shell
 
 
-def bond(site: Site, host: str) -> dict:
+def bond(site: RunningCluster, host: str) -> dict:
     return site.facts(host)["bonds"]["bond0"]
 
 
-def is_linux(site: Site, host: str) -> bool:
+def is_linux(site: RunningCluster, host: str) -> bool:
     return site.lab.node(host).spec.bond == "linux"
 
 
-def change_member(site: Site, host: str, member: str) -> None:
+def change_member(site: RunningCluster, host: str, member: str) -> None:
     linux, ovs = "ip link set bond0 type bond active_slave", "ovs-appctl bond/set-active-member bond0"
     shell(site.lab.node(host), f"{linux if is_linux(site, host) else ovs} {member}")

@@ -6,7 +6,7 @@ import time
 from contextlib import contextmanager
 
 from tests.lab.cluster.gateways.failover_support import outages_ms, passed, traffic
-from tests.lab.cluster.site import SMALL, SMALL_LAB_FILE, Site, quiet
+from tests.lab.cluster.site import SMALL, SMALL_LAB_FILE, RunningCluster, quiet
 from tests.lab.labs import IN_GUEST, Topology
 from tests.waiting import eventually_sync
 
@@ -18,7 +18,7 @@ LAYOUT = Topology.of(LAB_FILE, prepare=SMALL.prepare)
 """With the kernel datapath, g1 and n2 have Linux bonds."""
 
 
-def await_headline(site: Site, *words: str) -> dict:
+def await_headline(site: RunningCluster, *words: str) -> dict:
     """Wait until the first diagnosis of the status has these words, and return the status."""
 
     def is_first():
@@ -31,20 +31,20 @@ def await_headline(site: Site, *words: str) -> dict:
     return eventually_sync(is_first, within_s=30, every_s=0.5)
 
 
-def host_with(site: Site, name: str, **fields) -> str:
+def host_with(site: RunningCluster, name: str, **fields) -> str:
     """Return the manifest of a host with other settings."""
     found = eventually_sync(lambda: quiet(lambda: site.api.get("/v1/objects", query={"kind": "Host"})), within_s=30)
     (spec,) = (one["spec"] for one in found["objects"] if one["name"] == name)
     return json.dumps({"kind": "Host", "name": name, "spec": spec | fields})
 
 
-def takeovers(site: Site) -> dict[str, int]:
+def takeovers(site: RunningCluster) -> dict[str, int]:
     """Return how often each gateway has begun to answer for addresses."""
     return {name: site.lab.node(name).logs()["agent"].read_text().count("announce.taken") for name in ("g1", "g2")}
 
 
 @contextmanager
-def outage_below(site: Site, limit_ms: float, *, moves: bool = False):
+def outage_below(site: RunningCluster, limit_ms: float, *, moves: bool = False):
     """Send traffic through r1 during the block."""
     before = takeovers(site)
     with traffic(site) as load:
@@ -58,7 +58,7 @@ def outage_below(site: Site, limit_ms: float, *, moves: bool = False):
     assert moves or takeovers(site) == before
 
 
-def move_r1(site: Site, gateway: str) -> None:
+def move_r1(site: RunningCluster, gateway: str) -> None:
     move = {"router": "r1", "to": gateway}
     eventually_sync(lambda: quiet(lambda: site.api.post("/v1/gateways/move", move)), within_s=60, every_s=1)
     eventually_sync(lambda: site.active("r1") == gateway and not site.is_moving(), within_s=30, every_s=0.5)

@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from tests.lab.cluster.site import DISTRIBUTED, FLOATING, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import DISTRIBUTED, FLOATING, OUTSIDE, R1, RunningCluster, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST
 from tests.lab.site.bonds_support import bond, change_member, is_linux
@@ -35,7 +35,7 @@ ovs-vsctl add-port br-int $0 -- set Interface $0 external_ids:iface-id=$0
 """Without attached-mac, as LXC does it."""
 
 
-def lose_members(site: Site, gateway: str) -> None:
+def lose_members(site: RunningCluster, gateway: str) -> None:
     move_r1(site, gateway)
     first = bond(site, gateway)["active"] or BOND_MEMBERS[0]
     (second,) = set(BOND_MEMBERS) - {first}
@@ -51,12 +51,12 @@ def lose_members(site: Site, gateway: str) -> None:
 
 
 @each_kind
-def test_one_member_costs_redundancy_and_both_cost_the_routers(breakable: Site, gateway: str) -> None:
+def test_one_member_costs_redundancy_and_both_cost_the_routers(breakable: RunningCluster, gateway: str) -> None:
     lose_members(breakable, gateway)
 
 
 @pytest.mark.parametrize("host", ["g1", "g2", "n2"] if IN_GUEST else ["g2"])
-def test_switches_learn_the_addresses_behind_the_new_member(breakable: Site, host: str) -> None:
+def test_switches_learn_the_addresses_behind_the_new_member(breakable: RunningCluster, host: str) -> None:
     """Both links stay up, so no switch flushes anything, and no workload sends."""
     site, address = breakable, DISTRIBUTED if host == "n2" else FLOATING
     if host != "n2":
@@ -71,7 +71,7 @@ def test_switches_learn_the_addresses_behind_the_new_member(breakable: Site, hos
 
 @each_kind
 def test_returning_bond_announces_its_guest_but_neither_router_nor_guest_that_has_left(
-    breakable: Site, gateway: str
+    breakable: RunningCluster, gateway: str
 ) -> None:
     """The gateway misses its successor's announcements. The guests are silent after one frame."""
     site, node = breakable, breakable.lab.node(gateway)
@@ -113,7 +113,7 @@ def test_returning_bond_announces_its_guest_but_neither_router_nor_guest_that_ha
         shell(site.central(), "ovn-nbctl ls-del provider")
 
 
-def test_address_conflict_is_found_through_an_open_vswitch_bond(breakable: Site) -> None:
+def test_address_conflict_is_found_through_an_open_vswitch_bond(breakable: RunningCluster) -> None:
     site = breakable
     move_r1(site, "g2")
     shell(site.outside, f"ip address add {FLOATING}/32 dev br-trunk")
@@ -125,7 +125,7 @@ def test_address_conflict_is_found_through_an_open_vswitch_bond(breakable: Site)
 
 @in_guest
 @pytest.mark.destructive
-def test_lacp_bonds_carry_the_uplink_and_the_tunnels_in_a_vlan(whole: Site, lab) -> None:
+def test_lacp_bonds_carry_the_uplink_and_the_tunnels_in_a_vlan(whole: RunningCluster, lab) -> None:
     """Two switches that run LACP together act as one."""
     site, fabric = whole, whole.lab.fabric
     for host in ("g1", "g2"):

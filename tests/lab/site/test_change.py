@@ -1,7 +1,7 @@
 """A cluster of the previous version is upgraded, and changes to a tunnel network, host by host under traffic."""
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, SMALL, SMALL_LAB_FILE, Site, ping
+from tests.lab.cluster.site import ADDRESS, SMALL, SMALL_LAB_FILE, RunningCluster, ping
 from tests.lab.guest_events import shell
 from tests.lab.hosts.join_support import ovenbird
 from tests.lab.labs import Topology
@@ -28,7 +28,7 @@ def add_tunnel_network(lab: Lab) -> dict[str, str]:
     return addresses
 
 
-def change_endpoint(site: Site, name: str, address: str) -> None:
+def change_endpoint(site: RunningCluster, name: str, address: str) -> None:
     is_gateway, endpoint = name.startswith("g"), address or site.lab.node(name).address
     with outage_below(site, site.outage_limit_ms() if is_gateway else NEW_SESSIONS_MS, moves=True):
         if is_gateway:
@@ -46,7 +46,7 @@ def change_endpoint(site: Site, name: str, address: str) -> None:
 
 @pytest.mark.topology(Topology.of(SMALL_LAB_FILE, prepare=SMALL.prepare))
 def test_hosts_change_to_the_tunnel_network_one_by_one_and_back(lab: Lab) -> None:
-    site, addresses = Site(lab), add_tunnel_network(lab)
+    site, addresses = RunningCluster(lab), add_tunnel_network(lab)
     for name in ("n1", "g1", "n2", "g2"):
         change_endpoint(site, name, addresses[name])
     with site.capture("n1", "eth0", "udp port 6081") as seen:
@@ -58,7 +58,7 @@ def test_hosts_change_to_the_tunnel_network_one_by_one_and_back(lab: Lab) -> Non
 @pytest.mark.skipif(KERNEL_MODULE.exists(), reason="only the userspace datapath needs a bridge for its tunnels")
 @pytest.mark.topology(Topology.of("nodes: [{name: h1, roles: [central, compute]}, {name: n1, roles: [compute]}]"))
 def test_peer_creates_its_bridge_before_the_first_host_changes_its_endpoint(lab: Lab) -> None:
-    site, addresses = Site(lab), add_tunnel_network(lab)
+    site, addresses = RunningCluster(lab), add_tunnel_network(lab)
     Stop(lab=lab, node="n1", daemon="agent").inject()
     applied = site.cli("apply", "-f", "-", "--force", given=host_with(site, "n1", tunnel_address=addresses["n1"]))
     assert applied.status == 0, applied.err

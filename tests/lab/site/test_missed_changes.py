@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, quiet
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, quiet
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology, await_healthy
 from tests.lab.site.layout import await_headline
@@ -45,7 +45,7 @@ MANAGEMENT, UPLINK, TUNNELS = "eth0", "eth1", "eth3"
 
 
 def prepare(lab: Lab) -> None:
-    site = Site(lab)
+    site = RunningCluster(lab)
     site.apply(DECLARED)
     for port, host in HOSTS.items():
         assert site.cli("port", "attach", port, "--node", host, "--wait").status == 0
@@ -55,7 +55,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(Topology.of(LAB_FILE, prepar
 
 
 @pytest.fixture
-def site(whole: Site) -> Iterator[Site]:
+def site(whole: RunningCluster) -> Iterator[RunningCluster]:
     await_healthy(whole.lab)
     assert whole.cli("gateway", "move", "r", "--to", whole.active("r")).status == 0  # makes it the preferred one
     await_traffic(whole, *HOSTS)
@@ -68,32 +68,32 @@ def site(whole: Site) -> Iterator[Site]:
     await_healthy(whole.lab)
 
 
-def answers(site: Site, port: str, target: str = OUTSIDE) -> bool:
+def answers(site: RunningCluster, port: str, target: str = OUTSIDE) -> bool:
     return site.lab.node(HOSTS[port]).run(["ip", "netns", "exec", port, "ping", "-c1", "-W1", target]).ok
 
 
-def await_traffic(site: Site, *ports: str, within_s: float = 15) -> None:
+def await_traffic(site: RunningCluster, *ports: str, within_s: float = 15) -> None:
     eventually_sync(lambda: all(answers(site, port) for port in ports), within_s=within_s)
 
 
-def order(site: Site) -> list[str]:
+def order(site: RunningCluster) -> list[str]:
     return [one["chassis"] for one in site.router("r")["gateways"]]
 
 
-def unplug(site: Site, interface: str, host: str) -> LinkDown:
+def unplug(site: RunningCluster, interface: str, host: str) -> LinkDown:
     fault = LinkDown(lab=site.lab, node=host, interface=interface)
     fault.inject()
     return fault
 
 
-def lose_management(site: Site, host: str) -> None:
+def lose_management(site: RunningCluster, host: str) -> None:
     """Return when the controller knows that the host has missed a change."""
     unplug(site, MANAGEMENT, host)
     await_headline(site, "management network", host)
     shell(site.central(), "ovn-nbctl --wait=sb sync")
 
 
-def serving(site: Site, *gateways: str) -> set[str]:
+def serving(site: RunningCluster, *gateways: str) -> set[str]:
     """Return those of these gateways that answer ARP for the router."""
     with contextlib.ExitStack() as stack:
         words = ("-Q", "out", f"arp[6:2] = 2 and arp src host {ROUTER}")
@@ -102,7 +102,7 @@ def serving(site: Site, *gateways: str) -> set[str]:
     return {name for name, capture in captures.items() if capture.lines}
 
 
-def test_gateway_that_returns_or_reboots_without_sb_gives_way_until_its_successors_fail(site: Site) -> None:
+def test_gateway_that_returns_or_reboots_without_sb_gives_way_until_its_successors_fail(site: RunningCluster) -> None:
     first, second, third = order(site)
     lose_management(site, first)
     tunnels = unplug(site, TUNNELS, first)
@@ -123,7 +123,7 @@ def test_gateway_that_returns_or_reboots_without_sb_gives_way_until_its_successo
     await_traffic(site, "a", "b")
 
 
-def test_standby_without_sb_does_not_take_over_when_the_drained_gateway_is_switched_off(site: Site) -> None:
+def test_standby_without_sb_does_not_take_over_when_the_drained_gateway_is_switched_off(site: RunningCluster) -> None:
     first, second, third = order(site)
     lose_management(site, second)
     eventually_sync(lambda: site.cli("gateway", "drain", first, "--require-safe").status == 0, within_s=30)
@@ -132,7 +132,7 @@ def test_standby_without_sb_does_not_take_over_when_the_drained_gateway_is_switc
     stays_true(lambda: serving(site, second, third) == {third} and answers(site, "a"), for_s=10)
 
 
-def test_move_to_a_gateway_that_has_just_lost_sb_is_undone(site: Site) -> None:
+def test_move_to_a_gateway_that_has_just_lost_sb_is_undone(site: RunningCluster) -> None:
     first, second, _ = order(site)
     unplug(site, MANAGEMENT, second)
     uplink = unplug(site, UPLINK, first)
@@ -142,7 +142,7 @@ def test_move_to_a_gateway_that_has_just_lost_sb_is_undone(site: Site) -> None:
     stays_true(lambda: site.active("r") not in ("", second) and answers(site, "a"), for_s=8)
 
 
-def test_drain_passes_over_a_gateway_that_has_just_lost_sb(site: Site) -> None:
+def test_drain_passes_over_a_gateway_that_has_just_lost_sb(site: RunningCluster) -> None:
     first, second, third = order(site)
     unplug(site, MANAGEMENT, second)
     assert site.cli("gateway", "drain", first).status == 0
@@ -150,7 +150,9 @@ def test_drain_passes_over_a_gateway_that_has_just_lost_sb(site: Site) -> None:
     eventually_sync(lambda: site.active("r") == third, within_s=15)
 
 
-def test_router_returns_for_a_host_that_was_down_while_it_failed_over_unless_an_operator_forces_a_move(site: Site):
+def test_router_returns_for_a_host_that_was_down_while_it_failed_over_unless_an_operator_forces_a_move(
+    site: RunningCluster,
+):
     first, second, _ = order(site)
     lose_management(site, "n1")
     rack = [unplug(site, TUNNELS, host) for host in ("n1", first)]
@@ -167,7 +169,7 @@ def test_router_returns_for_a_host_that_was_down_while_it_failed_over_unless_an_
     stays_true(lambda: site.active("r") != first and answers(site, "b"), for_s=12)
 
 
-def test_host_without_sb_does_not_hold_up_a_router_that_it_does_not_use(site: Site) -> None:
+def test_host_without_sb_does_not_hold_up_a_router_that_it_does_not_use(site: RunningCluster) -> None:
     gateway = site.active("other")
     assert site.cli("gateway", "move", "r", "--to", gateway, "--wait").status == 0
     lose_management(site, "n2")
@@ -177,7 +179,7 @@ def test_host_without_sb_does_not_hold_up_a_router_that_it_does_not_use(site: Si
     await_traffic(site, "a")
 
 
-def test_compute_host_with_a_full_link_moves_no_router(site: Site) -> None:
+def test_compute_host_with_a_full_link_moves_no_router(site: RunningCluster) -> None:
     def flaps() -> int:
         return sum(one["flaps"] for one in site.facts("n1")["bfd"])
 
@@ -199,7 +201,9 @@ def test_compute_host_with_a_full_link_moves_no_router(site: Site) -> None:
     assert flaps() >= flapped + 4, "the link was not full enough"
 
 
-def test_next_hop_keeps_its_mac_address_while_it_forwards_and_the_second_machine_is_reported(site: Site) -> None:
+def test_next_hop_keeps_its_mac_address_while_it_forwards_and_the_second_machine_is_reported(
+    site: RunningCluster,
+) -> None:
     def is_reported() -> bool:
         return "two machines answer for the next hop" in json.dumps(quiet(site.status))
 

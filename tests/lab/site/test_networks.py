@@ -4,7 +4,7 @@ import json
 import re
 
 import pytest
-from tests.lab.cluster.site import DECLARED, OUTSIDE, SMALL, Site, ping
+from tests.lab.cluster.site import DECLARED, OUTSIDE, SMALL, RunningCluster, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology
 from tests.lab.listening import is_served, serving
@@ -24,18 +24,18 @@ spec: {{network: public, address: {VIP}, health_check: {{}}, ports: [{{port: 80,
 """
 
 
-def unplug(site: Site, interface: str, *names: str) -> None:
+def unplug(site: RunningCluster, interface: str, *names: str) -> None:
     for name in names:
         LinkDown(lab=site.lab, node=name, interface=interface).inject()
 
 
-def elections(site: Site):
+def elections(site: RunningCluster):
     status = site.status()
     terms = {name: site.facts("c1")["databases"][name]["term"] for name in status["databases"]}
     return terms, status["controller"]["leader"], status["northd"]["active"]
 
 
-def test_each_kind_of_traffic_uses_its_own_network(whole: Site) -> None:
+def test_each_kind_of_traffic_uses_its_own_network(whole: RunningCluster) -> None:
     with (
         whole.capture("n1", "eth0", "udp port 6081") as on_management,
         whole.capture("n1", "eth3", "tcp or udp port 6081") as on_tunnels,
@@ -46,7 +46,7 @@ def test_each_kind_of_traffic_uses_its_own_network(whole: Site) -> None:
     assert not on_tunnels.matching(r"\.66\d\d[: ]")
 
 
-def test_gateway_without_the_management_network_keeps_its_routers(breakable: Site) -> None:
+def test_gateway_without_the_management_network_keeps_its_routers(breakable: RunningCluster) -> None:
     site, active = breakable, breakable.active("r1")
 
     def delays_moves() -> bool:
@@ -60,14 +60,14 @@ def test_gateway_without_the_management_network_keeps_its_routers(breakable: Sit
         stays_true(lambda: site.active("r1") == active, for_s=5)
 
 
-def test_loss_of_the_management_switch_moves_nothing_and_suggests_no_recovery(breakable: Site) -> None:
+def test_loss_of_the_management_switch_moves_nothing_and_suggests_no_recovery(breakable: RunningCluster) -> None:
     site = breakable
     with outage_below(site, site.outage_limit_ms()):
         unplug(site, "eth0", *site.lab.nodes)
         assert "db recover" not in str(await_headline(site, "management network", "no quorum")["matters"])
 
 
-def test_gateway_without_the_tunnel_network_loses_its_routers_but_no_leadership(breakable: Site) -> None:
+def test_gateway_without_the_tunnel_network_loses_its_routers_but_no_leadership(breakable: RunningCluster) -> None:
     site, active, before = breakable, breakable.active("r1"), elections(breakable)
     with outage_below(site, site.outage_limit_ms(), moves=True):
         unplug(site, "eth3", active)
@@ -80,7 +80,7 @@ def test_gateway_without_the_tunnel_network_loses_its_routers_but_no_leadership(
     assert elections(site) == before
 
 
-def test_target_stays_in_its_load_balancer_until_the_tunnels_fail_too(breakable: Site) -> None:
+def test_target_stays_in_its_load_balancer_until_the_tunnels_fail_too(breakable: RunningCluster) -> None:
     """A router with one gateway has no BFD sessions, which would show that the host is up."""
     site = breakable
 
@@ -116,7 +116,7 @@ def test_target_stays_in_its_load_balancer_until_the_tunnels_fail_too(breakable:
         ("10.96.0.4", 1500, "do not reach each other"),
     ],
 )
-def test_unusable_tunnel_address_is_refused(whole: Site, address: str, mtu: int, why: str) -> None:
+def test_unusable_tunnel_address_is_refused(whole: RunningCluster, address: str, mtu: int, why: str) -> None:
     node, before = whole.lab.node("n1"), host_with(whole, "n1")
     shell(node, f"ip link add spare up mtu {mtu} type veth peer name spare2; ip address add 10.96.0.4/24 dev spare")
     try:
@@ -128,7 +128,7 @@ def test_unusable_tunnel_address_is_refused(whole: Site, address: str, mtu: int,
     assert host_with(whole, "n1") == before
 
 
-def test_host_that_boots_without_its_tunnel_address_is_named_and_recovers(breakable: Site) -> None:
+def test_host_that_boots_without_its_tunnel_address_is_named_and_recovers(breakable: RunningCluster) -> None:
     site, node = breakable, breakable.lab.node("n1")
     site.lab.power_off("n1")
     site.lab.power_on("n1", agent=False)
@@ -138,7 +138,7 @@ def test_host_that_boots_without_its_tunnel_address_is_named_and_recovers(breaka
     shell(node, f"ip address add {site.lab.spec.tunnel_address('n1')}/24 dev eth3")
 
 
-def test_plan_knows_the_addresses_vlans_and_bonds_of_the_hosts(whole: Site) -> None:
+def test_plan_knows_the_addresses_vlans_and_bonds_of_the_hosts(whole: RunningCluster) -> None:
     site, g2 = whole, whole.lab.node("g2")
     refused = site.cli("plan", "-f", "-", given=host_with(site, "g2", uplinks={"ext": BOND_MEMBERS[0]}))
     assert (refused.status, "use bond0 as the uplink" in refused.err) == (2, True), refused
@@ -162,7 +162,7 @@ def test_plan_knows_the_addresses_vlans_and_bonds_of_the_hosts(whole: Site) -> N
         shell(g2, "ovs-vsctl del-port storage")
 
 
-def test_external_network_is_renumbered_by_editing_its_manifest(whole: Site) -> None:
+def test_external_network_is_renumbered_by_editing_its_manifest(whole: RunningCluster) -> None:
     site, (device,) = whole, re.findall(r"dev (\S+)", shell(whole.outside, "ip route show 10.101.0.0/24"))
     shell(site.outside, f"ip address add 10.102.0.1/24 dev {device}")
     try:

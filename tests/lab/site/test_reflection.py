@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons, second_gateway
-from tests.lab.cluster.site import DISTRIBUTED, DUAL_PUBLIC, FLOATING, SMALL, SMALL_LAB_FILE, Site, ping
+from tests.lab.cluster.site import DISTRIBUTED, DUAL_PUBLIC, FLOATING, SMALL, SMALL_LAB_FILE, RunningCluster, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import IN_GUEST, Topology
 from tests.lab.site.bonds_support import bond, change_member
@@ -45,24 +45,24 @@ UNUSED = {
 }
 
 
-def set_hairpin(site: Site, state: str) -> None:
+def set_hairpin(site: RunningCluster, state: str) -> None:
     fabric = site.lab.fabric.require_init()
     for port in json.loads(in_network_of(fabric, ["bridge", "-j", "link"]).checked().stdout):
         if port["master"].startswith("outside") and port["ifname"].rpartition("-")[2] in HOSTS:
             in_network_of(fabric, ["bridge", "link", "set", "dev", port["ifname"], "hairpin", state]).checked()
 
 
-def broadcast(site: Site) -> None:
+def broadcast(site: RunningCluster) -> None:
     """Make a guest in a VLAN, two routers and a distributed floating IP send ARP requests."""
     for (host, name), address in UNUSED.items():
         ping(site.lab.node(host).workload(name), address, options=["-W0.1"])
 
 
-def warned_hosts(site: Site) -> set[str]:
+def warned_hosts(site: RunningCluster) -> set[str]:
     return {host for host in HOSTS if f"{host}: the switch sends this host's own" in json.dumps(site.status())}
 
 
-def await_warnings(site: Site, hosts: set[str]) -> None:
+def await_warnings(site: RunningCluster, hosts: set[str]) -> None:
     def are_warned() -> bool:
         broadcast(site)
         assert warned_hosts(site) == hosts
@@ -71,14 +71,14 @@ def await_warnings(site: Site, hosts: set[str]) -> None:
     eventually_sync(are_warned, within_s=60, every_s=1)
 
 
-def unanswered(site: Site, addresses: list[str]) -> list[str]:
+def unanswered(site: RunningCluster, addresses: list[str]) -> list[str]:
     broadcast(site)
     calls = [(site.workload("vm2"), VLAN_GUEST), *((site.outside, address) for address in addresses)]
     return [address for caller, address in calls if not ping(caller, address, options=["-W3"])]
 
 
 @pytest.fixture(scope="module")
-def addresses(whole: Site) -> list[str]:
+def addresses(whole: RunningCluster) -> list[str]:
     """One external address of each kind. The upstream router never resolves them again, which would repair a bridge."""
     whole.apply(f"{DUAL_PUBLIC}---{VLAN_NETWORK}")
     addresses = [FLOATING, DISTRIBUTED, FOREIGN, assigned(whole, "Router", "tenant")["address"]]
@@ -102,20 +102,20 @@ def addresses(whole: Site) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def reflecting(whole: Site, addresses: list[str]) -> Site:
+def reflecting(whole: RunningCluster, addresses: list[str]) -> RunningCluster:
     set_hairpin(whole, "on")
     await_warnings(whole, HOSTS)
     return whole
 
 
 @pytest.fixture
-def site(reflecting: Site) -> Iterator[Site]:
+def site(reflecting: RunningCluster) -> Iterator[RunningCluster]:
     yield reflecting
     heal(reflecting.lab)
 
 
 @pytest.mark.before("reflecting")
-def test_frames_that_return_on_a_backup_member_are_no_reflection(whole: Site, addresses: list[str]) -> None:
+def test_frames_that_return_on_a_backup_member_are_no_reflection(whole: RunningCluster, addresses: list[str]) -> None:
     for member in ("eth4", "eth1") * 2:
         for host in ("g2", "n2"):
             change_member(whole, host, member)
@@ -125,7 +125,9 @@ def test_frames_that_return_on_a_backup_member_are_no_reflection(whole: Site, ad
 
 
 @pytest.mark.parametrize("gateway", ["g1", "g2"])
-def test_every_address_answers_and_no_second_gateway_is_blamed(site: Site, addresses: list[str], gateway: str) -> None:
+def test_every_address_answers_and_no_second_gateway_is_blamed(
+    site: RunningCluster, addresses: list[str], gateway: str
+) -> None:
     move_r1(site, gateway)
     confirmed_s = time.monotonic() + PERIOD_S + CONFIRMATIONS * RECHECK_S
     while time.monotonic() < confirmed_s:
@@ -135,7 +137,7 @@ def test_every_address_answers_and_no_second_gateway_is_blamed(site: Site, addre
 
 
 @pytest.mark.parametrize(("host", "address"), [("g2", FLOATING), ("n2", DISTRIBUTED)])
-def test_bond_still_announces_its_addresses_on_the_new_member(site: Site, host: str, address: str) -> None:
+def test_bond_still_announces_its_addresses_on_the_new_member(site: RunningCluster, host: str, address: str) -> None:
     move_r1(site, "g2")
     mac = shell(site.outside, f"ip neighbor show {address}").split()[4]
     for member, port in (("eth4", "trunk"), ("eth1", f"x-{host}")):
@@ -143,14 +145,14 @@ def test_bond_still_announces_its_addresses_on_the_new_member(site: Site, host: 
         eventually_sync(lambda port=port: site.fdb(mac) == port, within_s=5)
 
 
-def test_addresses_answer_without_the_agents(site: Site, addresses: list[str]) -> None:
+def test_addresses_answer_without_the_agents(site: RunningCluster, addresses: list[str]) -> None:
     for host in HOSTS:
         Stop(lab=site.lab, node=host, daemon="agent").inject()
     for _ in range(3):
         assert unanswered(site, addresses) == []
 
 
-def test_real_second_gateway_is_still_reported(site: Site) -> None:
+def test_real_second_gateway_is_still_reported(site: RunningCluster) -> None:
     move_r1(site, "g2")
     with second_gateway(site, "r1"):
         blamed = eventually_sync(lambda: reasons(site), within_s=45, every_s=0.5)
@@ -159,7 +161,7 @@ def test_real_second_gateway_is_still_reported(site: Site) -> None:
 
 
 @pytest.mark.destructive
-def test_bridges_learn_again_once_the_switch_is_repaired_even_after_a_reboot(site: Site) -> None:
+def test_bridges_learn_again_once_the_switch_is_repaired_even_after_a_reboot(site: RunningCluster) -> None:
     site.lab.power_off("n1")
     set_hairpin(site, "off")
     site.lab.up()

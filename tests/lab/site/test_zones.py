@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 from tests.lab.gateways.replication_support import await_replicas, lost
 from tests.lab.guest_events import shell
 from tests.lab.labs import Topology
@@ -34,7 +34,7 @@ def site(shared_lab: Lab):
 
 
 def test_check_predicts_the_loss_of_zones_and_hosts(site) -> None:
-    cli = Site(site.lab).cli
+    cli = RunningCluster(site.lab).cli
     one = cli("check", "--without", "a", "-o", "json")
     assert (one.status, json.loads(one.out)["hosts"]) == (0, ["c1", "g1"])
     two = cli("check", "--without", "a", "--without", "g2")
@@ -44,7 +44,7 @@ def test_check_predicts_the_loss_of_zones_and_hosts(site) -> None:
     assert "zone." not in cli("check").out
     site.apply(document("Router", "zoned", {"external": {"network": "public"}, "gateways": {"zones": ["a"]}}))
     eventually_sync(lambda: "zone a: it has all gateways of zoned" in cli("check").out, within_s=20)
-    Site(site.lab).delete(("Router", "zoned"))
+    RunningCluster(site.lab).delete(("Router", "zoned"))
 
 
 @pytest.mark.destructive
@@ -54,15 +54,15 @@ def test_zone_costs_one_failover_and_no_connection(site, lab: Lab) -> None:
     site.apply(document("Router", "r2", {"external": {"network": "public"}, "gateways": {"failback": "manual"}}))
     for router, gateway in (("r1", "g1"), ("r2", "c1")):
         words = ("gateway", "move", router, "--to", gateway, "--wait")
-        eventually_sync(lambda words=words: Site(lab).cli(*words).status == 0, within_s=60)
+        eventually_sync(lambda words=words: RunningCluster(lab).cli(*words).status == 0, within_s=60)
     for name in ("g2", "n1"):
         connect_to(lab, name, "c1")
     site.wait_healthy()
-    limit_ms = Site(lab).outage_limit_ms()
+    limit_ms = RunningCluster(lab).outage_limit_ms()
     stream = Stream(name="snat", node="n1", workload="vm1", target=UPSTREAM)
     with site.endpoints() as endpoints, Load(lab, [stream], interval_ms=25) as load:
         open_cases(endpoints, 30)
-        assert await_replicas(site, 30)["standby"] == "g2", Site(lab).cli("gateway", "list").out
+        assert await_replicas(site, 30)["standby"] == "g2", RunningCluster(lab).cli("gateway", "list").out
         assert not load.wait_flowing(timeout_s=30)
         start_ns = time.time_ns()
         lab.power_off("c1")

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import RunningCluster, ping
 from tests.lab.labs import GATEWAY_PAIR, Topology, await_healthy
 from tests.waiting import eventually_sync
 
@@ -18,8 +18,8 @@ VM1, VM3, UPSTREAM, FLOATING = "192.168.1.11", "192.168.2.13", "172.16.0.254", "
 WRONG_MAC = "02:00:00:00:0b:ad"
 
 
-def quickstart(lab: Lab) -> Site:
-    site = Site(lab)
+def quickstart(lab: Lab) -> RunningCluster:
+    site = RunningCluster(lab)
     assert site.cli("apply", "-f", str(QUICKSTART), "--wait").status == 0
     assert site.cli("port", "attach", "vm1", "--node", "n1", "--wait").status == 0
     assert site.cli("port", "attach", "vm2", "vm3", "--node", "n2", "--static", "--wait").status == 0
@@ -27,7 +27,7 @@ def quickstart(lab: Lab) -> Site:
 
 
 @pytest.fixture(scope="module")
-def site(shared_lab: Lab) -> Site:
+def site(shared_lab: Lab) -> RunningCluster:
     return quickstart(shared_lab)
 
 
@@ -40,13 +40,13 @@ def test_no_first_ping_is_lost(lab: Lab) -> None:
 
 
 @pytest.fixture
-def userspace(site: Site) -> None:
+def userspace(site: RunningCluster) -> None:
     if "netdev" not in {row["datapath_type"] for row in site.vswitch("n1", "Bridge", "datapath_type")}:
         pytest.skip("the kernel resolves the next hops of tunnels")
 
 
 @pytest.mark.usefixtures("userspace")
-def test_tunnel_recovers_from_next_hops_with_wrong_mac_addresses(site: Site) -> None:
+def test_tunnel_recovers_from_next_hops_with_wrong_mac_addresses(site: RunningCluster) -> None:
     n1, n2 = site.lab.node("n1"), site.lab.node("n2")
 
     def break_tunnel() -> bool:  # a packet from the other end can repair an entry before both are wrong
@@ -58,7 +58,7 @@ def test_tunnel_recovers_from_next_hops_with_wrong_mac_addresses(site: Site) -> 
     eventually_sync(lambda: ping(n1.workload("vm1"), VM3), within_s=20)
 
 
-def test_gateway_announces_its_address_to_hosts_that_learned_it_from_its_uplink(site: Site) -> None:
+def test_gateway_announces_its_address_to_hosts_that_learned_it_from_its_uplink(site: RunningCluster) -> None:
     n1, g1 = site.lab.node("n1"), site.lab.node("g1")
     uplink_mac = g1.run(["cat", "/sys/class/net/eth1/address"]).checked().stdout.strip()
     (route,) = json.loads(n1.run(["ip", "-json", "route", "get", g1.address]).stdout)
@@ -74,14 +74,14 @@ def test_gateway_announces_its_address_to_hosts_that_learned_it_from_its_uplink(
 
 
 @pytest.mark.usefixtures("userspace")
-def test_tunnel_next_hop_is_resolved_again_after_a_neighbor_flush(site: Site) -> None:
+def test_tunnel_next_hop_is_resolved_again_after_a_neighbor_flush(site: RunningCluster) -> None:
     n1, n2 = site.lab.node("n1"), site.lab.node("n2")
     n1.run(["ovs-appctl", "tnl/neigh/flush"]).checked()
     eventually_sync(lambda: n2.address in n1.run(["ovs-appctl", "tnl/neigh/show"]).stdout.split(), within_s=5)
 
 
 @pytest.mark.parametrize(("paused", "status", "message"), [("n1", 75, "not_attached"), ("n2", 0, "lagging: n2")])
-def test_wait_names_the_chassis_without_flows(site: Site, paused: str, status: int, message: str) -> None:
+def test_wait_names_the_chassis_without_flows(site: RunningCluster, paused: str, status: int, message: str) -> None:
     port = f"late-{paused}"
     declared = f"{{kind: Port, name: {port}, spec: {{network: blue}}}}"
     assert site.cli("apply", "-f", "-", "--wait", given=declared).status == 0

@@ -4,14 +4,14 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 
 from ovenbird.plan.objects.names import gateway_group
 from ovenbird_lab.lab.faults import Stop
 
 
 @contextlib.contextmanager
-def second_gateway(site: Site, router: str) -> Iterator[None]:
+def second_gateway(site: RunningCluster, router: str) -> Iterator[None]:
     """Make the standby gateway serve a router, while the active one has stopped following and still serves it too."""
     stale, successor = site.active(router), site.standby(router)
     with contextlib.ExitStack() as stack:
@@ -27,10 +27,10 @@ def second_gateway(site: Site, router: str) -> Iterator[None]:
         yield
 
 
-def reasons(site: Site) -> list[dict[str, Any]]:
+def reasons(site: RunningCluster) -> list[dict[str, Any]]:
     return [one for one in site.status()["reasons"] if one["rule"].startswith("address.")]
 
 
-def assigned(site: Site, kind: str, name: str) -> dict[str, str]:
+def assigned(site: RunningCluster, kind: str, name: str) -> dict[str, str]:
     found: dict[str, str] = site.api.get(f"/v1/objects/{kind}/{name}")["assigned"]
     return found

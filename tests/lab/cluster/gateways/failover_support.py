@@ -8,7 +8,7 @@ from tests.lab.cluster.site import (
     OUTSIDE,
     OUTSIDE_VLAN,
     SPACING_MS,
-    Site,
+    RunningCluster,
     ping,
 )
 from tests.waiting import eventually_sync
@@ -28,7 +28,7 @@ PORTS = {"r1": "cr-r1_public", "tenant": "cr-tenant_tenant-uplink"}
 
 
 @contextmanager
-def traffic(site: Site, router: str = "r1") -> Iterator[Load]:
+def traffic(site: RunningCluster, router: str = "r1") -> Iterator[Load]:
     """Run every kind of traffic through a router's gateway."""
     for stream in STREAMS[router]:
         eventually_sync(lambda stream=stream: flows(site, stream), within_s=10)
@@ -37,7 +37,7 @@ def traffic(site: Site, router: str = "r1") -> Iterator[Load]:
         yield load
 
 
-def flows(site: Site, stream: Stream) -> bool:
+def flows(site: RunningCluster, stream: Stream) -> bool:
     node = site.lab.node(stream.node)
     return ping(node.workload(stream.workload) if stream.workload else node, stream.target)
 

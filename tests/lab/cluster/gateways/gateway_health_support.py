@@ -2,13 +2,13 @@
 
 import re
 
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 
 HOLD_DOWN_S = 3.0
 """As configured in the lab file."""
 
 
-def answers(site: Site, address: str) -> tuple[int, int]:
+def answers(site: RunningCluster, address: str) -> tuple[int, int]:
     """Send ARP requests from the upstream host, and return the numbers of requests and replies."""
     argv = ["arping", "-b", "-w", "3", "-I", "br-trunk", address]
     output = site.outside.run(argv, timeout_s=10).stdout

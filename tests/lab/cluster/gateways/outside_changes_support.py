@@ -1,16 +1,16 @@
 """What `test_outside_changes.py` shares with other tests."""
 
-from tests.lab.cluster.site import OUTSIDE6, Site
+from tests.lab.cluster.site import OUTSIDE6, RunningCluster
 from tests.waiting import eventually_sync
 
 HARDWARE_ADDRESS = "/sys/class/net/br-trunk/address"
 
 
-def _outside(site: Site, script: str) -> None:
+def _outside(site: RunningCluster, script: str) -> None:
     site.outside.run(["sh", "-ec", script], timeout_s=10).checked(subject=script)
 
 
-def replace_upstream(site: Site, setting: str) -> None:
+def replace_upstream(site: RunningCluster, setting: str) -> None:
     """Change the upstream router's MAC address, and restore the IPv6 address that the kernel removes with it."""
     before = site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout
     _outside(site, f"ovs-vsctl {setting}")

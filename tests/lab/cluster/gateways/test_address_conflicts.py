@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.gateways.address_conflicts_support import assigned, reasons, second_gateway
-from tests.lab.cluster.site import DECLARED, DISTRIBUTED, DUAL_PUBLIC, FLOATING, R1, VLAN, Site
+from tests.lab.cluster.site import DECLARED, DISTRIBUTED, DUAL_PUBLIC, FLOATING, R1, VLAN, RunningCluster
 from tests.waiting import eventually_sync, exactly
 
 pytestmark = pytest.mark.lab
@@ -17,7 +17,7 @@ BALANCED = "172.16.0.156"
 
 
 @contextlib.contextmanager
-def machine(site: Site, name: str, *addresses: str, tag: str = "") -> Iterator[None]:
+def machine(site: RunningCluster, name: str, *addresses: str, tag: str = "") -> Iterator[None]:
     """Connect a machine with these addresses to the external switch."""
     commands = [
         f"ip netns add {name}",
@@ -33,7 +33,7 @@ def machine(site: Site, name: str, *addresses: str, tag: str = "") -> Iterator[N
         site.outside.run(["sh", "-c", f"ovs-vsctl del-port br-trunk {name}; ip netns del {name}; ip neigh flush all"])
 
 
-def test_conflict_is_reported_for_every_kind_of_address(breakable: Site) -> None:
+def test_conflict_is_reported_for_every_kind_of_address(breakable: RunningCluster) -> None:
     site = breakable
     ports = [{"port": 80, "targets": [{"port": "vm1"}]}]
     spec = {"network": "public", "address": BALANCED, "ports": ports}
@@ -65,7 +65,7 @@ def test_conflict_is_reported_for_every_kind_of_address(breakable: Site) -> None
         site.apply(DECLARED)
 
 
-def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Site) -> None:
+def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: RunningCluster) -> None:
     """The router has no NAT, so that OVN does not answer a plain ARP probe for it."""
     site = breakable
     site.apply("{kind: Router, name: twice, spec: {external: {network: public, address: 172.16.0.78, snat: false}}}")
@@ -90,7 +90,7 @@ def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Si
 
 
 @pytest.mark.ci
-def test_address_of_another_machine_is_not_allocated_unless_declared_explicitly(site: Site) -> None:
+def test_address_of_another_machine_is_not_allocated_unless_declared_explicitly(site: RunningCluster) -> None:
     declared = """
 {kind: ExternalNetwork, name: shared, spec: {physnet: ext, vlan: 77, cidr: 172.18.0.0/24}}
 ---

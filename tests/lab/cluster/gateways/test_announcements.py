@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.lab.cluster.announcements import REPEATED, repeated_s
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, Site, seconds_of
+from tests.lab.cluster.site import FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, RunningCluster, seconds_of
 from tests.waiting import eventually
 
 from ovenbird.plan.gateway_host.announcing.schedule import OFFSETS_S
@@ -26,7 +26,7 @@ BALANCED = "172.16.0.155"
 
 
 @pytest.fixture
-def site(breakable: Site) -> Iterator[Site]:
+def site(breakable: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster. r1 is moved back to its original gateway after the test."""
     original = breakable.active("r1")
     yield breakable
@@ -34,7 +34,7 @@ def site(breakable: Site) -> Iterator[Site]:
 
 
 @pytest.fixture
-def balanced(site: Site) -> Iterator[Site]:
+def balanced(site: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with a load balancer behind r1."""
     spec = {"network": "public", "address": BALANCED, "ports": [{"port": 80, "targets": [{"port": "vm1"}]}]}
     site.apply(json.dumps({"kind": "LoadBalancer", "name": "announced", "spec": spec}))
@@ -44,7 +44,7 @@ def balanced(site: Site) -> Iterator[Site]:
 
 
 @pytest.mark.ci
-async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Site) -> None:
+async def test_each_address_is_announced_immediately_and_repeatedly(balanced: RunningCluster) -> None:
     site = balanced
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
@@ -61,7 +61,7 @@ async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Si
         assert before != after
 
 
-async def test_previous_gateway_stops_announcing(site: Site) -> None:
+async def test_previous_gateway_stops_announcing(site: RunningCluster) -> None:
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
     assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
@@ -77,13 +77,13 @@ async def test_previous_gateway_stops_announcing(site: Site) -> None:
     assert late == []
 
 
-def claim(site: Site, gateway: str, mac: str) -> dict[str, Any]:
+def claim(site: RunningCluster, gateway: str, mac: str) -> dict[str, Any]:
     """Return a gateway's report about a MAC address that it acquired; empty if there is none."""
     found: dict[str, Any] = site.facts(gateway).get("outside", {}).get("claims", {}).get(mac, {})
     return found
 
 
-async def test_upstream_router_is_probed_until_its_reply_reaches_the_new_gateway(site: Site) -> None:
+async def test_upstream_router_is_probed_until_its_reply_reaches_the_new_gateway(site: RunningCluster) -> None:
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
     await eventually(lambda: site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0, within_s=40)
@@ -128,7 +128,9 @@ lr-add foreign -- ls-add foreign-ext -- ls-add foreign-int
 """As Incus creates routers: the internal and the external port have the same MAC address."""
 
 
-async def test_router_whose_ports_share_a_mac_is_announced_only_by_its_active_gateway(breakable: Site) -> None:
+async def test_router_whose_ports_share_a_mac_is_announced_only_by_its_active_gateway(
+    breakable: RunningCluster,
+) -> None:
     def nbctl(words: str) -> None:
         breakable.central().run(["ovn-nbctl", "--no-leader-only", *words.split()], timeout_s=20).checked()
 

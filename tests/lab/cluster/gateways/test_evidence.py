@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 from tests.lab.cluster.gateways.evidence_support import expect, reported
 from tests.lab.cluster.gateways.failover_support import PORTS
-from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, FULL, GATEWAYS, OUTSIDE, Site, ping
+from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, FULL, GATEWAYS, OUTSIDE, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import LinkDown, NextHopCut, Stop
@@ -38,7 +38,7 @@ def rename(node: Node, old: str, new: str) -> None:
     node.run(["ip", "-batch", "-"], stdin=f"link set {old} down\nlink set {old} name {new}\n").checked(subject=old)
 
 
-def test_gateway_that_starts_without_its_uplink_loses_its_routers_until_it_returns(breakable: Site) -> None:
+def test_gateway_that_starts_without_its_uplink_loses_its_routers_until_it_returns(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     node = site.lab.node(active)
@@ -57,7 +57,7 @@ def test_gateway_that_starts_without_its_uplink_loses_its_routers_until_it_retur
     eventually_sync(lambda: ping(site.outside, FLOATING), within_s=5)
 
 
-def test_gateway_that_never_reached_a_next_hop_that_others_reach_loses_its_routers(breakable: Site) -> None:
+def test_gateway_that_never_reached_a_next_hop_that_others_reach_loses_its_routers(breakable: RunningCluster) -> None:
     """Like an uplink that is cabled to the wrong switch: it has a carrier, but no probe is ever answered."""
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
@@ -68,7 +68,7 @@ def test_gateway_that_never_reached_a_next_hop_that_others_reach_loses_its_route
     expect(site, "gateway.bad", active, f"{OUTSIDE} has never answered ARP, but answers {standby}")
 
 
-def test_compute_host_with_a_dead_or_disconnected_uplink_is_reported(breakable: Site) -> None:
+def test_compute_host_with_a_dead_or_disconnected_uplink_is_reported(breakable: RunningCluster) -> None:
     site = breakable
     for host in COMPUTES:
         NextHopCut(lab=site.lab, node=host).inject()
@@ -80,7 +80,7 @@ def test_compute_host_with_a_dead_or_disconnected_uplink_is_reported(breakable: 
     expect(site, "host.uplink", "n1", "eth1 has no carrier")
 
 
-def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakable: Site) -> None:
+def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakable: RunningCluster) -> None:
     """Four independent faults at once, because each takes the grace period to show."""
     site = breakable
     broken, program = site.lab.node("g3"), "/usr/sbin/ethtool"

@@ -10,7 +10,7 @@ from tests.lab.cluster.site import (
     OUTSIDE,
     VLAN,
     Capture,
-    Site,
+    RunningCluster,
     ping,
     seconds_of,
 )
@@ -24,7 +24,7 @@ ANNOUNCED_WITHIN_S = 5.0
 """ovn-controller announces 1 s after it claims a port, and BFD detection comes before that."""
 
 
-def fail(site: Site, fault: Fault, *, router: str = "r1", active: str, standby: str) -> int:
+def fail(site: RunningCluster, fault: Fault, *, router: str = "r1", active: str, standby: str) -> int:
     """Inject a fault on the active gateway, wait until the standby is active, and return the time of the fault."""
     fault_ns = time.time_ns()
     fault.inject()
@@ -37,7 +37,7 @@ def since(moment_ns: int, seen: Capture, *words: str) -> list[str]:
     return [line for line in seen.matching(*words) if seconds_of(line) > moment_ns / 1e9]
 
 
-async def test_failover_when_vswitchd_is_killed(breakable: Site) -> None:
+async def test_failover_when_vswitchd_is_killed(breakable: RunningCluster) -> None:
     site, limit_ms = breakable, breakable.outage_limit_ms()
     active, standby = site.active("r1"), site.standby("r1")
     victim = site.lab.node(active).daemon("vswitchd")
@@ -60,7 +60,7 @@ async def test_failover_when_vswitchd_is_killed(breakable: Site) -> None:
 
 
 @pytest.mark.ci
-def test_failover_when_the_tunnel_network_is_lost(breakable: Site) -> None:
+def test_failover_when_the_tunnel_network_is_lost(breakable: RunningCluster) -> None:
     site, limit_ms = breakable, breakable.outage_limit_ms()
     active, standby = site.active("r1"), site.standby("r1")
     with traffic(site) as load:
@@ -73,7 +73,7 @@ def test_failover_when_the_tunnel_network_is_lost(breakable: Site) -> None:
 
 
 @pytest.mark.parametrize(("router", "tag"), [("r1", ""), ("tenant", f"vlan {VLAN},")])
-def test_standby_takes_over_and_announces_after_a_power_loss(breakable: Site, router: str, tag: str) -> None:
+def test_standby_takes_over_and_announces_after_a_power_loss(breakable: RunningCluster, router: str, tag: str) -> None:
     site, limit_ms = breakable, breakable.outage_limit_ms()
     active, standby = site.active(router), site.standby(router)
     assigned = site.api.get(f"/v1/objects/Router/{router}")["assigned"]

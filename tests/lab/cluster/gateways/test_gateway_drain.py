@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from tests.lab.blocking import blocked_port
 from tests.lab.cluster.gateways.failover_support import outages_ms, passed, traffic
-from tests.lab.cluster.site import CENTRALS, FULL, R1, Capture, Site, seconds_of
+from tests.lab.cluster.site import CENTRALS, FULL, R1, Capture, RunningCluster, seconds_of
 from tests.measuring import not_measured
 from tests.waiting import complete_lines, eventually, eventually_sync
 
@@ -39,7 +39,7 @@ FLOWS_S = 0.3
 
 
 @pytest.fixture
-def site(breakable: Site) -> Iterator[Site]:
+def site(breakable: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster. Every router is moved back to its preferred gateway after the test."""
     before = {router["name"]: router["home"] for router in gateways(breakable)["routers"]}
     yield breakable
@@ -51,28 +51,28 @@ def site(breakable: Site) -> Iterator[Site]:
         assert done.status == 0, done.err
 
 
-def gateways(site: Site) -> dict[str, list[dict[str, str]]]:
+def gateways(site: RunningCluster) -> dict[str, list[dict[str, str]]]:
     return site.api.get("/v1/gateways")  # type: ignore[return-value]
 
 
-def active_on(site: Site, node: str) -> list[str]:
+def active_on(site: RunningCluster, node: str) -> list[str]:
     return next(list(one["carries"]) for one in gateways(site)["gateways"] if one["name"] == node)
 
 
-def wait_healthy(site: Site, *names: str) -> None:
+def wait_healthy(site: RunningCluster, *names: str) -> None:
     def are() -> bool:
         return {one["name"] for one in gateways(site)["gateways"] if one["good"]} >= set(names)
 
     eventually_sync(are, within_s=30)
 
 
-def declared_with(site: Site, router: str, failback: str) -> None:
+def declared_with(site: RunningCluster, router: str, failback: str) -> None:
     spec = site.api.get(f"/v1/objects/Router/{router}")["spec"]
     external = ", ".join(f"{key}: {value}" for key, value in spec["external"].items() if key != "snat")
     site.apply(f"kind: Router\nname: {router}\nspec: {{external: {{{external}}}, gateways: {{{failback}}}}}\n")
 
 
-def gap_of(site: Site, *words: str) -> tuple[float, float]:
+def gap_of(site: RunningCluster, *words: str) -> tuple[float, float]:
     """Run a command under traffic, and return the largest gap of any stream before it and during it."""
     with traffic(site) as load:
         assert load.wait_flowing(timeout_s=60) == ()
@@ -89,7 +89,7 @@ def gap_of(site: Site, *words: str) -> tuple[float, float]:
 
 
 @pytest.mark.quiet
-def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> None:
+def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: RunningCluster) -> None:
     wait_healthy(site, "g1", "g2")
     declared_with(site, "r1", "failback: manual")
     node = site.active("r1")
@@ -115,7 +115,7 @@ def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> Non
         not_measured(f"packets were delayed by {max(noise_ms, back_noise_ms):.0f} ms without a move")
 
 
-def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site) -> None:
+def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: RunningCluster) -> None:
     wait_healthy(site, "g1", "g2")
     try:
         for router in ("r1", "r2", "r3", "tenant"):
@@ -140,7 +140,7 @@ def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site
 
 
 @pytest.mark.quiet
-def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site: Site) -> None:
+def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site: RunningCluster) -> None:
     wait_healthy(site, "g1", "g2")
     active, standby = site.active("r1"), site.standby("r1")
     with traffic(site) as load:
@@ -172,7 +172,7 @@ def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site:
     assert f"~{lost['outage_ms']} ms" in shown and "responded after" in shown
 
 
-def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
+def test_each_router_fails_back_according_to_its_own_policy(site: RunningCluster) -> None:
     wait_healthy(site, "g1", "g2")
     preferred, other = site.active("r1"), site.standby("r1")
     policies = {"r1": "failback: preempt", "r2": "failback: manual", "r3": "failback_delay_s: 5"}
@@ -214,14 +214,14 @@ def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
 
 
 @contextlib.contextmanager
-def without_sb(site: Site, node: Node) -> Iterator[None]:
+def without_sb(site: RunningCluster, node: Node) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for central in map(site.lab.node, CENTRALS):
             stack.enter_context(blocked_port(central, Database.SB.client_port, source=node, resets=True))
         yield
 
 
-def test_gateway_that_starts_ovn_controller_late_has_not_failed(site: Site) -> None:
+def test_gateway_that_starts_ovn_controller_late_has_not_failed(site: RunningCluster) -> None:
     wait_healthy(site, "g1", "g2")
     node = site.lab.node(site.standby("r1"))
 
@@ -243,7 +243,7 @@ def test_gateway_that_starts_ovn_controller_late_has_not_failed(site: Site) -> N
     assert failures() == before
 
 
-def history(site: Site, router: str = "r1") -> list[dict[str, Any]]:
+def history(site: RunningCluster, router: str = "r1") -> list[dict[str, Any]]:
     return site.api.get("/v1/gateways/history", query={"router": router})["changes"]  # type: ignore[no-any-return]
 
 
@@ -265,7 +265,7 @@ class Request:
 
 
 @contextlib.asynccontextmanager
-async def requests(site: Site) -> AsyncIterator[tuple[Client, Replica]]:
+async def requests(site: RunningCluster) -> AsyncIterator[tuple[Client, Replica]]:
     """Yield a client of the Ovenbird database's leader, and a replica of the pause requests."""
     remotes = [f"unix:{site.lab.node(name).path('/run/ovenbird/db.sock')}" for name in CENTRALS]
     async with (
@@ -277,7 +277,7 @@ async def requests(site: Site) -> AsyncIterator[tuple[Client, Replica]]:
 
 
 @contextlib.asynccontextmanager
-async def paused(site: Site, node: Node) -> AsyncIterator[Request]:
+async def paused(site: RunningCluster, node: Node) -> AsyncIterator[Request]:
     """Pause a host as a controller would, and never resume it."""
     async with requests(site) as (client, replica):
         rows = replica.table("Handover")
@@ -315,7 +315,7 @@ async def wait_resumed(node: Node) -> None:
 
 
 @pytest.mark.parametrize("role", ["gateway", "compute"])
-async def test_paused_host_resumes_automatically(site: Site, role: str) -> None:
+async def test_paused_host_resumes_automatically(site: RunningCluster, role: str) -> None:
     node = site.lab.node(site.active("r1") if role == "gateway" else "n1")
     async with paused(site, node):
         if role == "gateway":
@@ -326,14 +326,14 @@ async def test_paused_host_resumes_automatically(site: Site, role: str) -> None:
         await wait_resumed(node)
 
 
-def steered_for_s(site: Site, mac: str) -> float:
+def steered_for_s(site: RunningCluster, mac: str) -> float:
     """Return the age in seconds of the oldest steering flow for this MAC address, or 0.0 if there is none."""
     show = ["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1,dl_dst={mac}"]
     output = "".join(site.lab.node(node).run(show, timeout_s=10).checked().stdout for node in ("g1", "g2"))
     return max(map(float, re.findall(r"duration=([0-9.]+)s", output)), default=0.0)
 
 
-def test_steering_stops_when_the_router_is_deleted(site: Site) -> None:
+def test_steering_stops_when_the_router_is_deleted(site: RunningCluster) -> None:
     """A new router with the same name gets the same MAC address, but its network may get a different patch port."""
     wait_healthy(site, "g1", "g2")
     site.apply("{kind: Router, name: brief, spec: {external: {network: public}}}")
@@ -354,7 +354,7 @@ def test_steering_stops_when_the_router_is_deleted(site: Site) -> None:
 
 
 @contextlib.contextmanager
-def upstream_traffic(site: Site) -> Iterator[None]:
+def upstream_traffic(site: RunningCluster) -> Iterator[None]:
     """Continuously ping r1 and broadcast ARP requests for it from the upstream host."""
     to = site.outside.run(["ip", "-o", "route", "get", R1], timeout_s=10).checked().stdout.split()
     interface = to[to.index("dev") + 1]
@@ -369,7 +369,7 @@ def upstream_traffic(site: Site) -> Iterator[None]:
 
 
 async def test_suppressed_gateway_attracts_no_traffic_and_announces_again_if_it_keeps_the_router(
-    site: Site,
+    site: RunningCluster,
 ) -> None:
     """It still forwards, but sends no ARP and hides the router's MAC address until the suppression ends."""
     node = site.lab.node(site.active("r1"))
@@ -397,7 +397,7 @@ async def test_suppressed_gateway_attracts_no_traffic_and_announces_again_if_it_
     assert [line for line in during if mac in line.split(", ethertype")[0] or "ARP" in line] == []
 
 
-async def test_paused_host_resumes_even_if_its_agent_is_killed(site: Site) -> None:
+async def test_paused_host_resumes_even_if_its_agent_is_killed(site: RunningCluster) -> None:
     node = site.lab.node("n2")
     async with paused(site, node):
         agent = node.daemon("agent")
@@ -411,7 +411,7 @@ async def test_paused_host_resumes_even_if_its_agent_is_killed(site: Site) -> No
 
 @pytest.mark.ci
 async def test_hosts_resume_and_the_next_controller_finishes_the_move_when_the_controller_dies(
-    site: Site,
+    site: RunningCluster,
 ) -> None:
     before, after = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]

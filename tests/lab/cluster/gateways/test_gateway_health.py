@@ -10,7 +10,7 @@ from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.gateways.failover_support import PORTS, flows, outages_ms, traffic
 from tests.lab.cluster.gateways.failover_support import STREAMS as THROUGH
 from tests.lab.cluster.gateways.gateway_health_support import HOLD_DOWN_S, answers
-from tests.lab.cluster.site import FULL, GATEWAYS, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import FULL, GATEWAYS, OUTSIDE, R1, RunningCluster, ping
 from tests.waiting import complete_lines, eventually, eventually_sync
 
 from ovenbird_lab.lab.faults import ClockJump, Fault, Kill, LinkDown, NextHopCut, Stop, UplinkLoss
@@ -27,7 +27,7 @@ BUSY_S = 2.0
 """An allowance for a busy test machine."""
 
 
-def expect_shown(site: Site, gateway: str, what: str) -> None:
+def expect_shown(site: RunningCluster, gateway: str, what: str) -> None:
     def is_reported() -> bool:
         reasons = [one["message"] for one in site.status()["reasons"] if one["rule"] == "gateway.bad"]
         members = {one["chassis"]: one["unfit"] for one in site.router("r1")["gateways"]}
@@ -37,7 +37,7 @@ def expect_shown(site: Site, gateway: str, what: str) -> None:
     assert what in site.cli("describe", "router", "r1").out
 
 
-def test_killed_ovn_controller_is_restarted_and_nothing_moves(breakable: Site) -> None:
+def test_killed_ovn_controller_is_restarted_and_nothing_moves(breakable: RunningCluster) -> None:
     site = breakable
     active = site.active("r1")
     killed_s = time.time()
@@ -61,7 +61,7 @@ def test_killed_ovn_controller_is_restarted_and_nothing_moves(breakable: Site) -
     assert site.bound_to(PORTS["r1"]) == active
 
 
-def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(breakable: Site) -> None:
+def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     hung = site.lab.node(active).daemon("ovn-controller")
@@ -97,7 +97,7 @@ def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(br
 @pytest.mark.ci
 @pytest.mark.parametrize(("kind", "what"), [("uplink", "eth1 has no carrier"), ("next hop", "does not answer ARP")])
 async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails_back_once(
-    breakable: Site, kind: str, what: str
+    breakable: RunningCluster, kind: str, what: str
 ) -> None:
     site = breakable
     await eventually(lambda: site.is_on_preferred("r1"), within_s=60)
@@ -133,7 +133,7 @@ async def test_gateway_without_upstream_connectivity_loses_its_routers_and_fails
     assert [one for at, one in enumerate(claims) if at == 0 or one != claims[at - 1]] == [standby, active]
 
 
-def test_drained_gateway_takes_the_router_back_when_the_other_loses_its_uplink(breakable: Site) -> None:
+def test_drained_gateway_takes_the_router_back_when_the_other_loses_its_uplink(breakable: RunningCluster) -> None:
     site = breakable
     drained, other = site.active("r1"), site.standby("r1")
     # A gateway with a workload cannot yield, so only the controller can move the router.
@@ -154,7 +154,7 @@ def test_drained_gateway_takes_the_router_back_when_the_other_loses_its_uplink(b
         site.delete(("Port", "resident"))
 
 
-def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: Site) -> None:
+def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     ClockJump(lab=site.lab, node=active, offset_s=-120).inject()
@@ -166,7 +166,7 @@ def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: S
     expect_shown(site, active, "eth1 has no carrier")
 
 
-def test_next_hop_that_no_gateway_reaches_moves_nothing(breakable: Site) -> None:
+def test_next_hop_that_no_gateway_reaches_moves_nothing(breakable: RunningCluster) -> None:
     site = breakable
     fault = LinkDown(lab=site.lab, node="outside", interface="eth0")
     fault.inject()
@@ -180,19 +180,19 @@ def test_next_hop_that_no_gateway_reaches_moves_nothing(breakable: Site) -> None
     assert site.bound_to(PORTS["r1"]) == active
 
 
-def estimated(site: Site, lost: str, active: str, since_ms: int) -> dict[str, Any]:
+def estimated(site: RunningCluster, lost: str, active: str, since_ms: int) -> dict[str, Any]:
     """Return the history entry of the health-triggered move since `since_ms`, once it has an outage estimate."""
     changes = site.api.get("/v1/gateways/history", query={"router": "r1"})["changes"]
     found = next((one for one in changes if (one["from"], one["to"], one["cause"]) == (lost, active, "unfit")), {})
     return found if found.get("outside") == "answered" and found["at_ms"] >= since_ms else {}
 
 
-def without_next_hop(site: Site) -> set[str]:
+def without_next_hop(site: RunningCluster) -> set[str]:
     """Return the gateways that report the next hop as down."""
     return {one["name"] for one in site.status().get("fitness", ()) if any(OUTSIDE in bad for bad in one["bad"])}
 
 
-def test_stalled_switch_is_not_mistaken_for_a_dead_next_hop(breakable: Site) -> None:
+def test_stalled_switch_is_not_mistaken_for_a_dead_next_hop(breakable: RunningCluster) -> None:
     site = breakable
     node = site.lab.node(site.standby("r1"))
     log = node.logs()["agent"]
@@ -212,7 +212,7 @@ def test_stalled_switch_is_not_mistaken_for_a_dead_next_hop(breakable: Site) -> 
 
 
 @pytest.mark.destructive  # it increases the agent's restart backoff
-def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable: Site) -> None:
+def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
@@ -237,7 +237,7 @@ def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable
         node.run(["umount", "--lazy", program], timeout_s=10).checked()
 
 
-async def test_lossy_uplink_is_reported_and_moves_no_router_by_default(breakable: Site) -> None:
+async def test_lossy_uplink_is_reported_and_moves_no_router_by_default(breakable: RunningCluster) -> None:
     site = breakable
     active = site.active("r1")
 

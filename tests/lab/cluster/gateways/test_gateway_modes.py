@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.flows import flows
-from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTSIDE, OUTSIDE6, Site, own_address6, ping
+from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTSIDE, OUTSIDE6, RunningCluster, own_address6, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Kill
@@ -109,7 +109,7 @@ KEYS = (
 
 
 @pytest.fixture(scope="module")
-def modes(whole: Site) -> Iterator[Site]:
+def modes(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster, with a router of each mode and workloads behind them."""
     logical = rows_in_nb(whole)
     whole.apply(MODES)
@@ -129,18 +129,18 @@ def modes(whole: Site) -> Iterator[Site]:
 
 
 @pytest.fixture
-def site(modes: Site, breakable: Site) -> Site:
+def site(modes: RunningCluster, breakable: RunningCluster) -> RunningCluster:
     """The cluster, repaired after the test."""
     assert breakable is modes
     return modes
 
 
-def rows_in_nb(site: Site) -> set[str]:
+def rows_in_nb(site: RunningCluster) -> set[str]:
     tables = ("Logical_Router", "Logical_Switch", "Logical_Router_Policy", "HA_Chassis_Group", "NAT")
     return {str(row["_uuid"]) for table in tables for row in site.nb(table, "_uuid")}
 
 
-def vm(site: Site, port: str) -> Workload:
+def vm(site: RunningCluster, port: str) -> Workload:
     return site.lab.node(PLACES[port]).workload(port)
 
 
@@ -148,11 +148,11 @@ def reached(place: Node | Workload, target: str) -> None:
     eventually_sync(lambda: ping(place, target), within_s=10)
 
 
-def active_gateways(site: Site) -> dict[str, str]:
+def active_gateways(site: RunningCluster) -> dict[str, str]:
     return {one["name"]: str(one["active"] or "") for one in site.api.get("/v1/gateways")["routers"]}
 
 
-def wait_for_failback(site: Site) -> None:
+def wait_for_failback(site: RunningCluster) -> None:
     """Wait until both gateways are healthy and every router is active on its preferred gateway."""
 
     def is_settled() -> bool:
@@ -164,13 +164,13 @@ def wait_for_failback(site: Site) -> None:
     eventually_sync(is_settled, within_s=100)
 
 
-def chassis_of(site: Site, gateway_router: str) -> str:
+def chassis_of(site: RunningCluster, gateway_router: str) -> str:
     (row,) = site.nb("Logical_Router", "options", where=[f"name={gateway_router}"])
     return str(row["options"].get("chassis", ""))
 
 
 @pytest.mark.ci
-def test_packets_through_a_gateway_router(modes: Site) -> None:
+def test_packets_through_a_gateway_router(modes: RunningCluster) -> None:
     inside, served = vm(modes, "pinned-vm"), vm(modes, "pinned-served")
     reached(inside, TRANSIT)  # the gateway router, from a network behind it
     reached(inside, PINNED_ADDRESS)  # its external address, from inside
@@ -179,7 +179,7 @@ def test_packets_through_a_gateway_router(modes: Site) -> None:
     reached(modes.outside, FLOATING)
 
 
-def test_ipv6_packets_through_a_gateway_router(modes: Site) -> None:
+def test_ipv6_packets_through_a_gateway_router(modes: RunningCluster) -> None:
     inside, served = vm(modes, "pinned-vm"), vm(modes, "pinned-served")
     routed = own_address6(inside)
     reached(inside, TRANSIT6)
@@ -198,7 +198,7 @@ def test_ipv6_packets_through_a_gateway_router(modes: Site) -> None:
         eventually_sync(lambda: seen.matching("packet too big, mtu 1442"), within_s=5)
 
 
-def test_load_balancers_of_a_gateway_router(modes: Site) -> None:
+def test_load_balancers_of_a_gateway_router(modes: RunningCluster) -> None:
     server = (
         "import socket; s = socket.create_server(('::', 8080), family=socket.AF_INET6, dualstack_ipv6=True)\n"
         "while True:\n c, _ = s.accept(); c.sendall(b'hello'); c.close()"
@@ -220,7 +220,7 @@ def test_load_balancers_of_a_gateway_router(modes: Site) -> None:
 
 
 @pytest.mark.ci
-def test_inbound_traffic_of_an_active_active_router_returns_through_the_same_gateway(modes: Site) -> None:
+def test_inbound_traffic_of_an_active_active_router_returns_through_the_same_gateway(modes: RunningCluster) -> None:
     reached(modes.outside, WIDE_FLOATING)
     reached(modes.outside, WIDE_FLOATING6)
     with flows(vm(modes, "wide-served"), modes.outside, [OUTSIDE, OUTSIDE6], 8) as running:
@@ -231,7 +231,7 @@ def test_inbound_traffic_of_an_active_active_router_returns_through_the_same_gat
     )
 
 
-def test_modes_are_shown(modes: Site) -> None:
+def test_modes_are_shown(modes: RunningCluster) -> None:
     shown = {one["name"]: one["mode"] for one in modes.api.get("/v1/gateways")["routers"]}
     assert {shown[name] for name in SHARED} == {"shared"}
     assert (shown[PINNED], *(shown[port] for port in WIDE_PORTS)) == (
@@ -249,7 +249,7 @@ def test_modes_are_shown(modes: Site) -> None:
     assert all(f"{port}" in text for port in WIDE_PORTS)
 
 
-def test_gateway_failure_in_every_mode(site: Site) -> None:
+def test_gateway_failure_in_every_mode(site: RunningCluster) -> None:
     """Shared routers fail over together, the controller moves gateway routers, and other flows are unaffected."""
     limit_ms = site.outage_limit_ms() + MOVE_MS
     wait_for_failback(site)
@@ -302,7 +302,7 @@ def test_gateway_failure_in_every_mode(site: Site) -> None:
     assert {active_gateways(site)[port] for port in WIDE_PORTS} == {"g1", "g2"}
 
 
-def failover_of(site: Site, lost: str, survivor: str) -> dict[str, Any]:
+def failover_of(site: RunningCluster, lost: str, survivor: str) -> dict[str, Any]:
     """Return the gateway router's latest change between these gateways; empty until it is recorded.
 
     The agent reports the dead switch, and the peers report BFD down. Whichever comes first becomes the cause.
@@ -329,13 +329,13 @@ def length(address: str) -> int:
     return 128 if ":" in address else 32
 
 
-def assigned(site: Site, router: str) -> tuple[list[str], list[str]]:
+def assigned(site: RunningCluster, router: str) -> tuple[list[str], list[str]]:
     """Return the IPv4 and the IPv6 addresses of a router's gateway ports."""
     found = site.api.get(f"/v1/objects/Router/{router}")
     return [found["assigned"]["address"], *found["assigned"]["others"]], found["addresses6"]
 
 
-def test_changing_the_mode_leaves_no_routers_of_the_old_mode(modes: Site) -> None:
+def test_changing_the_mode_leaves_no_routers_of_the_old_mode(modes: RunningCluster) -> None:
     for mode in ("active-active", "active-standby", "gateway-router"):
         modes.apply(
             f"kind: Router\nname: pinned\nspec: {{external: {{network: public, address: {PINNED_ADDRESS}, "
@@ -354,6 +354,6 @@ EXPECTED = {
 }
 
 
-def routers_called_pinned(site: Site) -> set[str]:
+def routers_called_pinned(site: RunningCluster) -> set[str]:
     names = {str(row["name"]) for row in site.nb("Logical_Router", "name")}
     return {name for name in names if name.startswith("pinned")}

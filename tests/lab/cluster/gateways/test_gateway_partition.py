@@ -5,7 +5,7 @@ import time
 import pytest
 from tests.lab.cluster.gateways.failover_support import PORTS, outages_ms, traffic
 from tests.lab.cluster.gateways.gateway_health_support import HOLD_DOWN_S, answers
-from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, R1, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import GatewaySettings
@@ -17,24 +17,24 @@ OUTAGE_LIMIT_MS = 3000
 """Several times the measured outage (docs/explanation/failover.md), to allow for a slow and busy machine."""
 
 
-def members(site: Site, router: str) -> set[str]:
+def members(site: RunningCluster, router: str) -> set[str]:
     """Return the gateways of a router's group in NB."""
     routers = site.api.get("/v1/gateways")["routers"]
     return {name for one in routers if one["name"] == router for name in one["order"]}
 
 
-def one_answers(site: Site, address: str) -> bool:
+def one_answers(site: RunningCluster, address: str) -> bool:
     """Assert for 3 s that exactly one gateway answers ARP."""
     sent, received = answers(site, address)
     assert 1 < received <= sent, f"{received} answers to {sent} requests"
     return True
 
 
-def reasons(site: Site, rule: str) -> list[str]:
+def reasons(site: RunningCluster, rule: str) -> list[str]:
     return [one["message"] for one in site.status()["reasons"] if one["rule"] == rule]
 
 
-def test_each_router_keeps_one_of_two_partitioned_gateways(breakable: Site) -> None:
+def test_each_router_keeps_one_of_two_partitioned_gateways(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     assert members(site, "r1") == {active, standby}
@@ -68,7 +68,7 @@ def test_each_router_keeps_one_of_two_partitioned_gateways(breakable: Site) -> N
     assert causes <= {"partition", "preempted", "failover"}
 
 
-def test_remaining_gateway_gets_the_traffic_even_if_the_other_has_claimed_last(breakable: Site) -> None:
+def test_remaining_gateway_gets_the_traffic_even_if_the_other_has_claimed_last(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     site.controller(active, "debug/pause")  # as when it postpones its claim
@@ -83,7 +83,7 @@ def test_remaining_gateway_gets_the_traffic_even_if_the_other_has_claimed_last(b
         site.controller(active, "inc-engine/recompute")
 
 
-def test_isolated_gateway_stops_answering_even_if_its_ovn_controller_hangs(breakable: Site) -> None:
+def test_isolated_gateway_stops_answering_even_if_its_ovn_controller_hangs(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     Stop(lab=site.lab, node=active, daemon="ovn-controller").inject()
@@ -97,7 +97,7 @@ def test_isolated_gateway_stops_answering_even_if_its_ovn_controller_hangs(break
 FLOWS = ["ovs-ofctl", "dump-flows", "br-ext"]
 
 
-def test_gateways_fail_over_without_the_central_hosts(breakable: Site) -> None:
+def test_gateways_fail_over_without_the_central_hosts(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     assert site.status()["autonomy"]["works_without_central"] is True
@@ -127,6 +127,6 @@ def test_gateways_fail_over_without_the_central_hosts(breakable: Site) -> None:
     gateway.heal()
 
 
-def remote(site: Site, name: str) -> str:
+def remote(site: RunningCluster, name: str) -> str:
     """Return the SB remote of a gateway's ovn-controller."""
     return str(site.vswitch(name, "Open_vSwitch", "external_ids")[0]["external_ids"]["ovn-remote"])

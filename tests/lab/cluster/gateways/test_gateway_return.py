@@ -1,7 +1,7 @@
 """While no controller is active, a recovering gateway preempts as in stock OVN, and takes over other routers."""
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, OUTSIDE, R1, ROUTERS, Site, ping, quiet
+from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, OUTSIDE, R1, ROUTERS, RunningCluster, ping, quiet
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Fault, PowerOff
@@ -9,21 +9,21 @@ from ovenbird_lab.lab.faults import Fault, PowerOff
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
-def power_off(site: Site, *nodes: str) -> list[Fault]:
+def power_off(site: RunningCluster, *nodes: str) -> list[Fault]:
     faults: list[Fault] = [PowerOff(lab=site.lab, node=node) for node in nodes]
     for fault in faults:
         fault.inject()
     return faults
 
 
-def on_copy(site: Site, gateway: str) -> bool:
+def on_copy(site: RunningCluster, gateway: str) -> bool:
     """Return whether this gateway's ovn-controller uses the local copy of SB."""
     (row,) = quiet(lambda: site.vswitch(gateway, "Open_vSwitch", "external_ids"))
     return str(row["external_ids"].get("ovn-remote", "")).startswith("unix:")
 
 
 def test_failover_and_preemption_work_without_the_central_hosts(
-    breakable: Site,
+    breakable: RunningCluster,
 ) -> None:
     site = breakable
     lost = site.active("r1")

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import COMPUTES, GATEWAYS, OUTSIDE, R1, SPACING_MS, Site, ping, ping_output
+from tests.lab.cluster.site import COMPUTES, GATEWAYS, OUTSIDE, R1, SPACING_MS, RunningCluster, ping, ping_output
 from tests.releases import OVN
 from tests.waiting import eventually, eventually_sync
 
@@ -47,12 +47,12 @@ def serving(place: Node | Workload, name: str) -> Iterator[None]:
         started.stdout.close()
 
 
-def members(site: Site, router: str) -> list[str]:
+def members(site: RunningCluster, router: str) -> list[str]:
     return [one["chassis"] for one in site.router(router)["gateways"]]
 
 
 @pytest.mark.ci
-def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priority_order(site: Site) -> None:
+def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priority_order(site: RunningCluster) -> None:
     for compute in COMPUTES:
         tunnels = {
             str(row["ofport"]): row["options"]["remote_ip"]
@@ -70,7 +70,7 @@ def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priori
 
 
 @pytest.mark.ci
-def test_only_the_active_gateway_answers_arp_for_its_router(site: Site) -> None:
+def test_only_the_active_gateway_answers_arp_for_its_router(site: RunningCluster) -> None:
     active, standby = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     with site.capture("outside", "eth0", "arp") as seen, site.capture(standby, "eth1", "arp") as at_standby:
@@ -86,7 +86,7 @@ def test_only_the_active_gateway_answers_arp_for_its_router(site: Site) -> None:
     assert site.fdb(mac) == f"x-{active}"
 
 
-def test_previous_gateway_stops_answering_arp_after_a_move(breakable: Site) -> None:
+def test_previous_gateway_stops_answering_arp_after_a_move(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
@@ -104,7 +104,7 @@ def test_previous_gateway_stops_answering_arp_after_a_move(breakable: Site) -> N
         site.cli("gateway", "move", "r1", "--to", active, "--wait")
 
 
-async def test_cleanly_stopped_ovn_controller_hands_over_immediately(breakable: Site) -> None:
+async def test_cleanly_stopped_ovn_controller_hands_over_immediately(breakable: RunningCluster) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     sockets = site.southbound_remotes()
@@ -121,7 +121,7 @@ async def test_cleanly_stopped_ovn_controller_hands_over_immediately(breakable: 
     assert gap.ms < 5000
 
 
-def test_router_sends_fragmentation_needed_for_an_oversized_packet(site: Site) -> None:
+def test_router_sends_fragmentation_needed_for_an_oversized_packet(site: RunningCluster) -> None:
     vm1 = site.workload("vm1")
     try:
         # A workload that ignores the MTU from DHCP.
@@ -137,7 +137,7 @@ def test_router_sends_fragmentation_needed_for_an_oversized_packet(site: Site) -
 
 
 @pytest.mark.ci
-def test_port_forwards_on_the_routers_address_coexist_with_snat(site: Site) -> None:
+def test_port_forwards_on_the_routers_address_coexist_with_snat(site: RunningCluster) -> None:
     vms = ((2222, "vm1"), (2223, "vm2"))
     ports = [{"port": port, "targets": [{"port": vm, "target_port": 8080}]} for port, vm in vms]
     spec = {"network": "public", "address": R1, "ports": ports}
@@ -174,7 +174,7 @@ def reply(place: Node | Workload, address: str, port: str) -> str:
     return done.stdout.strip() if done.ok else ""
 
 
-def tracked(site: Site, address: str) -> list[str]:
+def tracked(site: RunningCluster, address: str) -> list[str]:
     """Return the gateways' conntrack entries that involve an address."""
     dumps = [site.lab.node(name).run(["ovs-appctl", "dpctl/dump-conntrack"], timeout_s=10).stdout for name in GATEWAYS]
     return [line for text in dumps for line in text.splitlines() if address in line]
@@ -182,7 +182,9 @@ def tracked(site: Site, address: str) -> list[str]:
 
 @pytest.mark.ci
 @pytest.mark.parametrize(("stateless", "address"), [(True, "172.16.0.150"), (False, "172.16.0.151")])
-def test_stateless_floating_ip_creates_no_conntrack_entries(site: Site, stateless: bool, address: str) -> None:
+def test_stateless_floating_ip_creates_no_conntrack_entries(
+    site: RunningCluster, stateless: bool, address: str
+) -> None:
     spec = {"network": "public", "port": "vm1", "address": address, "stateless": stateless}
     site.apply(json.dumps({"kind": "FloatingIP", "name": "moving", "spec": spec}))
     try:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.cluster.gateways.failover_support import PORTS
 from tests.lab.cluster.gateways.outside_changes_support import HARDWARE_ADDRESS, _outside, replace_upstream
-from tests.lab.cluster.site import DECLARED, FULL, OUTSIDE, OUTSIDE6, VLAN, Site, own_address6, ping
+from tests.lab.cluster.site import DECLARED, FULL, OUTSIDE, OUTSIDE6, VLAN, RunningCluster, own_address6, ping
 from tests.releases import OVN
 from tests.waiting import eventually_sync, stays_true
 
@@ -35,7 +35,7 @@ ADDED = """
 
 
 @pytest.fixture(scope="module")
-def changing(whole: Site) -> Iterator[Site]:
+def changing(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with two external machines, a route through each, and a workload with IPv6."""
     site = whole
     public, r1 = (_spec(site, *key) for key in (("ExternalNetwork", "public"), ("Router", "r1")))
@@ -65,22 +65,22 @@ def changing(whole: Site) -> Iterator[Site]:
         site.settled()
 
 
-def _add_return_route(site: Site) -> None:
+def _add_return_route(site: RunningCluster) -> None:
     """Add the upstream router's route to the workload's IPv6 network."""
     (address6,) = site.api.get("/v1/objects/Router/r1")["addresses6"]
     _outside(site, f"ip -6 route replace 2001:db8:71::/64 via {address6}")
 
 
-def _spec(site: Site, kind: str, name: str) -> dict[str, object]:
+def _spec(site: RunningCluster, kind: str, name: str) -> dict[str, object]:
     spec = site.api.get(f"/v1/objects/{kind}/{name}")["spec"]
     return {key: value for key, value in spec.items() if value is not None}
 
 
-def _apply(site: Site, kind: str, name: str, spec: dict[str, object]) -> None:
+def _apply(site: RunningCluster, kind: str, name: str, spec: dict[str, object]) -> None:
     site.apply(json.dumps({"kind": kind, "name": name, "spec": spec}))
 
 
-def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -> None:
+def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: RunningCluster) -> None:
     vm = changing.lab.node("n1").workload("vm71")
     own_address6(vm)
     for target in (OUTSIDE, OUTSIDE6):
@@ -91,15 +91,15 @@ def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -
         eventually_sync(lambda target=target: ping(vm, target), within_s=SOON_S)
 
 
-def macs_of(site: Site, address: str) -> set[str]:
+def macs_of(site: RunningCluster, address: str) -> set[str]:
     return {row["mac"] for row in site.sb("MAC_Binding", "mac", where=[f'ip="{address}"'])}
 
 
-def mac_of(site: Site, machine: str) -> str:
+def mac_of(site: RunningCluster, machine: str) -> str:
     return site.outside.workload(machine).run(["cat", f"/sys/class/net/{machine}/address"]).stdout.strip()
 
 
-def test_server_that_is_replaced_silently_is_found(changing: Site) -> None:
+def test_server_that_is_replaced_silently_is_found(changing: RunningCluster) -> None:
     site, vm = changing, changing.lab.node("n1").workload("vm71")
     own_address6(vm)
     (router6,) = site.api.get("/v1/objects/Router/r1")["addresses6"]
@@ -122,7 +122,7 @@ def test_server_that_is_replaced_silently_is_found(changing: Site) -> None:
         remove_from("m2")
 
 
-def test_routers_have_no_aging_unless_an_operator_turns_it_on(changing: Site) -> None:
+def test_routers_have_no_aging_unless_an_operator_turns_it_on(changing: RunningCluster) -> None:
     site, key = changing, "mac_binding_age_threshold"
 
     def threshold() -> str | None:
@@ -144,14 +144,18 @@ def test_routers_have_no_aging_unless_an_operator_turns_it_on(changing: Site) ->
     eventually_sync(lambda: threshold() is None, within_s=10)
 
 
-def test_upstream_router_that_ignores_arp_keeps_its_binding(changing: Site, breakable: Site) -> None:
+def test_upstream_router_that_ignores_arp_keeps_its_binding(
+    changing: RunningCluster, breakable: RunningCluster
+) -> None:
     site, vm = changing, changing.workload("vm1")
     assert ping(vm, OUTSIDE)
     with site.upstream_drops("arp operation request"):
         stays_true(lambda: ping(vm, OUTSIDE), for_s=50)
 
 
-def test_announcement_wins_over_a_former_master_that_still_answers(changing: Site, breakable: Site) -> None:
+def test_announcement_wins_over_a_former_master_that_still_answers(
+    changing: RunningCluster, breakable: RunningCluster
+) -> None:
     site, vm, master = changing, changing.workload("vm1"), changing.outside.workload("m1")
     assert ping(vm, OUTSIDE)
     (former,), new = macs_of(site, OUTSIDE), mac_of(site, "m1")
@@ -178,7 +182,7 @@ def test_announcement_wins_over_a_former_master_that_still_answers(changing: Sit
     eventually_sync(lambda: macs_of(site, OUTSIDE) == {former}, within_s=2)
 
 
-def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Site) -> None:
+def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: RunningCluster) -> None:
     site, vm = changing, changing.workload("vm1")
 
     def all_answer() -> bool:
@@ -207,7 +211,7 @@ def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Sit
 
 
 def test_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_without_carrier(
-    breakable: Site,
+    breakable: RunningCluster,
 ) -> None:
     site, other = breakable, f"vlan{VLAN}"
     active, standby = site.active("r1"), site.standby("r1")

@@ -23,7 +23,7 @@ from tests.lab.cluster.site import (
     OUTSIDE,
     SMALL,
     SMALL_LAB_FILE,
-    Site,
+    RunningCluster,
     own_address6,
     ping,
 )
@@ -69,7 +69,7 @@ _log = logging.getLogger(__name__)
 def _prepare(lab: Lab) -> None:
     assert SMALL.prepare is not None
     SMALL.prepare(lab)
-    Site(lab).apply(ADDED)
+    RunningCluster(lab).apply(ADDED)
 
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(replace(SMALL, prepare=_prepare))]
@@ -78,7 +78,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(replace(SMALL, prepare=_prep
 class Machine:
     """A machine on the external network, with a MAC address of its own."""
 
-    def __init__(self, site: Site, number: int) -> None:
+    def __init__(self, site: RunningCluster, number: int) -> None:
         self._outside, self._name = site.outside, f"m{number}"
         self.address, self.address6 = f"172.16.0.{number}", f"2001:db8::1:{number}"
         self._router6 = site.api.get("/v1/objects/Router/r1")["addresses6"][0]
@@ -114,7 +114,7 @@ class Machine:
 
 
 @pytest.fixture
-def machines(breakable: Site) -> Iterator[Callable[[], Machine]]:
+def machines(breakable: RunningCluster) -> Iterator[Callable[[], Machine]]:
     """Starts machines that no router has heard from."""
     with ExitStack() as stack:
 
@@ -127,7 +127,7 @@ def machines(breakable: Site) -> Iterator[Callable[[], Machine]]:
         yield start
 
 
-def lose_databases(site: Site) -> None:
+def lose_databases(site: RunningCluster) -> None:
     """Power off the central host, and wait until both gateways have noticed."""
     gateways = [site.lab.node(name) for name in ("g1", "g2")]
     # A relay lags after an earlier outage.
@@ -136,7 +136,7 @@ def lose_databases(site: Site) -> None:
     eventually_sync(lambda: all(map(_uses_copy, gateways)), within_s=20)
 
 
-def _has_current_relay(site: Site, node: Node) -> bool:
+def _has_current_relay(site: RunningCluster, node: Node) -> bool:
     """Compare the contents, because a relay calls itself connected for 30 s after it has lost its source."""
     relay = ["ovn-sbctl", "--timeout=5", "--no-leader-only", "--db=unix:/run/ovn/ovnsb_relay.sock"]
     known = node.run([*relay, "--bare", "--columns=ip", "list", "MAC_Binding"])
@@ -168,17 +168,17 @@ def stopped(cases: Mapping[str, Callable[[], object]], *, within_s: float = SOON
     return cases.keys() - working(cases, within_s=within_s)
 
 
-def _is_ovn_23_03(site: Site) -> bool:
+def _is_ovn_23_03(site: RunningCluster) -> bool:
     return "ovn-controller 23.03" in site.outside.run(["ovn-controller", "--version"]).stdout
 
 
-def _three(site: Site) -> tuple[Workload, Workload, Workload]:
+def _three(site: RunningCluster) -> tuple[Workload, Workload, Workload]:
     """Return the workloads with SNAT (on n1), a floating IP and IPv6 (on n2), and a distributed floating IP (on n2)."""
     return site.workload("vm1"), site.workload("vm2"), site.workload("vm3")
 
 
 def test_new_neighbors_are_learned_and_no_flow_outlasts_the_outage_or_the_agent(
-    breakable: Site, machines: Callable[[], Machine]
+    breakable: RunningCluster, machines: Callable[[], Machine]
 ) -> None:
     site, (vm1, vm2, vm3) = breakable, _three(breakable)
     active, standby = site.active("r1"), site.standby("r1")
@@ -220,13 +220,13 @@ def _lost_pings(workload: Workload, count: int, machine: Machine) -> set[int]:
     return set(range(1, count + 1)) - set(map(int, re.findall(r"icmp_seq=(\d+) ttl", shown)))
 
 
-def _agent_flows(site: Site, node: str) -> int:
+def _agent_flows(site: RunningCluster, node: str) -> int:
     shown = site.lab.node(node).run(["ovs-ofctl", "dump-flows", "br-int"]).checked().stdout
     return sum(shown.count(f" cookie={cookie:#x}") for cookie in (COOKIE, SHARED_COOKIE, LOCAL_COOKIE))
 
 
 def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_the_gateway(
-    breakable: Site, machines: Callable[[], Machine]
+    breakable: RunningCluster, machines: Callable[[], Machine]
 ) -> None:
     site, vm1, known = breakable, breakable.workload("vm1"), machines()
     assert not stopped({address: partial(ping, vm1, address) for address in (OUTSIDE, known.address)})
@@ -259,12 +259,12 @@ def test_known_neighbors_stay_reachable_if_sb_returns_to_a_compute_host_before_t
     assert ping(vm1, OUTSIDE) and ping(vm1, known.address), "OVN resolves them again"
 
 
-def _stored_macs(site: Site) -> dict[str, str]:
+def _stored_macs(site: RunningCluster) -> dict[str, str]:
     return {row["ip"]: row["mac"] for row in site.sb("MAC_Binding", "ip", "mac")}
 
 
 def test_sb_gets_the_neighbors_that_were_learned_after_a_failover_without_it(
-    breakable: Site, machines: Callable[[], Machine]
+    breakable: RunningCluster, machines: Callable[[], Machine]
 ) -> None:
     site, vm1, changed, new = breakable, breakable.workload("vm1"), machines(), machines()
     active = site.active("r1")
@@ -285,7 +285,7 @@ def test_sb_gets_the_neighbors_that_were_learned_after_a_failover_without_it(
 
 
 def test_changed_neighbors_are_learned_unless_they_stay_silent(
-    breakable: Site, machines: Callable[[], Machine]
+    breakable: RunningCluster, machines: Callable[[], Machine]
 ) -> None:
     site, (vm1, vm2, vm3) = breakable, _three(breakable)
     own_address6(vm2)
@@ -312,13 +312,15 @@ def test_changed_neighbors_are_learned_unless_they_stay_silent(
         replace_upstream(site, "remove bridge br-trunk other-config hwaddr")
 
 
-def lose_northd(site: Site) -> None:
+def lose_northd(site: RunningCluster) -> None:
     """Pause it, because the agent would replace one that is stopped or dead."""
     tell_northd(site.lab.node("c1"), "pause")
 
 
 @pytest.mark.parametrize("lose", [lose_databases, lose_northd])
-def test_services_continue_but_do_not_follow_moves_and_failures(breakable: Site, lose: Callable[[Site], None]) -> None:
+def test_services_continue_but_do_not_follow_moves_and_failures(
+    breakable: RunningCluster, lose: Callable[[RunningCluster], None]
+) -> None:
     site, (vm1, vm2, vm3) = breakable, _three(breakable)
 
     def always_served() -> bool:
@@ -362,7 +364,7 @@ def _solicits(workload: Workload) -> str:
     return own_address6(workload)
 
 
-def restart(site: Site, node: str, daemon: str) -> None:
+def restart(site: RunningCluster, node: str, daemon: str) -> None:
     fault = Kill(lab=site.lab, node=node, daemon=daemon)
     fault.inject()
     fault.verify_injected()
@@ -370,12 +372,12 @@ def restart(site: Site, node: str, daemon: str) -> None:
     eventually_sync(fault.is_back, within_s=20)
 
 
-def reboot(site: Site, node: str) -> None:
+def reboot(site: RunningCluster, node: str) -> None:
     site.lab.power_off(node)
     site.lab.power_on(node)
 
 
-def test_compute_host_forwards_while_it_has_its_flows_and_again_when_sb_returns(breakable: Site) -> None:
+def test_compute_host_forwards_while_it_has_its_flows_and_again_when_sb_returns(breakable: RunningCluster) -> None:
     site, vm1 = breakable, breakable.workload("vm1")
     cases = {"packets": partial(ping, vm1, OUTSIDE), "DHCP": lambda: dhcp_settings(site, "vm1")}
     cases["DNS"] = lambda: ADDRESS["vm3"] in found(site, "vm1", "ahostsv4", "vm3")
@@ -391,7 +393,7 @@ def test_compute_host_forwards_while_it_has_its_flows_and_again_when_sb_returns(
     assert not stopped(cases, within_s=60)
 
 
-def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site) -> None:
+def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: RunningCluster) -> None:
     site, cases = breakable, {"packets": partial(ping, breakable.workload("vm1"), OUTSIDE)}
     active, standby = site.active("r1"), site.standby("r1")
     lose_databases(site)
@@ -409,7 +411,7 @@ def test_last_gateway_forwards_again_after_restarts_and_a_reboot(breakable: Site
 _CENTRAL_GATEWAYS = SMALL_LAB_FILE.replace("[gateway]", "[central, gateway]")
 
 
-def _move_conf_db_to_var_lib(site: Site, node: Node) -> None:
+def _move_conf_db_to_var_lib(site: RunningCluster, node: Node) -> None:
     """Put it where Debian's package does, on the disk of the databases."""
     script = "mv /etc/openvswitch/conf.db /var/lib/openvswitch/; ln -s /var/lib/openvswitch/conf.db /etc/openvswitch/"
     node.run(["sh", "-ec", f"{script}; sync -f /var/lib"]).checked(subject="conf.db")
@@ -423,7 +425,7 @@ def _has_reserve(node: Node) -> bool:
     return blocks * BLOCK_BYTES - size >= MIN_BYTES
 
 
-def test_reserve_of_conf_db_is_refilled_soon_after_ovsdb_server_has_freed_it(whole: Site) -> None:
+def test_reserve_of_conf_db_is_refilled_soon_after_ovsdb_server_has_freed_it(whole: RunningCluster) -> None:
     """A compaction frees it, and so does the first write after a start."""
     node = whole.lab.node("n2")
     for _ in range(3):
@@ -432,7 +434,7 @@ def test_reserve_of_conf_db_is_refilled_soon_after_ovsdb_server_has_freed_it(who
 
 
 @pytest.mark.topology(Topology.of(_CENTRAL_GATEWAYS, prepare=SMALL.prepare))
-def test_gateway_takes_over_when_full_disks_have_stopped_the_databases(breakable: Site) -> None:
+def test_gateway_takes_over_when_full_disks_have_stopped_the_databases(breakable: RunningCluster) -> None:
     site, cases = breakable, {"packets": partial(ping, breakable.outside, FLOATING)}
     active, standby = site.active("r1"), site.lab.node(site.standby("r1"))
     _move_conf_db_to_var_lib(site, standby)

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from tests.api_contract import IN_LAB, Contract
-from tests.lab.cluster.site import FULL, OUTSIDE, Site
+from tests.lab.cluster.site import FULL, OUTSIDE, RunningCluster
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -25,7 +25,7 @@ spec: {network: public, health_check: {}, ports: [{port: 80, targets: [{port: vm
 class CheckedClient(Client):
     """A client that passes every successful response to its contract."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: RunningCluster) -> None:
         super().__init__(site.lab.central_sockets())
         self.contract = Contract()
 
@@ -51,7 +51,7 @@ def use_diagnosis(api: Client) -> None:
     api.post("/v1/hosts/logs", {})
 
 
-def use_gateways(site: Site, api: Client) -> None:
+def use_gateways(site: RunningCluster, api: Client) -> None:
     gateway, standby = site.active("r1"), site.standby("r1")
     api.post("/v1/gateways/move", {"router": "r1", "to": standby, "dry_run": True})
     api.post("/v1/gateways/rebalance", {"dry_run": True})
@@ -62,7 +62,7 @@ def use_gateways(site: Site, api: Client) -> None:
         api.post("/v1/gateways/undrain", {"node": gateway})
 
 
-def use_operations(site: Site, api: Client) -> None:
+def use_operations(site: RunningCluster, api: Client) -> None:
     leader = site.status()["databases"]["nb"]["leader"]
     api.post("/v1/certificates/renew", {"host": "g3"})
     api.post("/v1/hosts/restart", {"host": leader, "dry_run": True})
@@ -84,7 +84,7 @@ def use_operations(site: Site, api: Client) -> None:
 
 
 @pytest.mark.ci
-def test_responses_match_their_schemas(breakable: Site) -> None:
+def test_responses_match_their_schemas(breakable: RunningCluster) -> None:
     api = CheckedClient(breakable)
     breakable.apply(DECLARED)
     try:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FULL, Site
+from tests.lab.cluster.site import CENTRALS, FULL, RunningCluster
 from tests.lab.labs import Topology, or_skip
 from tests.releases import HAS_PRE_VOTE
 from tests.waiting import eventually_sync, stays_true
@@ -69,7 +69,7 @@ def test_members_started_together_form_one_cluster_and_leave_nothing_behind(lab:
     assert sum(len(node.processes()) for node in lab.nodes.values()) > 3 * 4
 
 
-def sb_connection(site: Site, node: str) -> str:
+def sb_connection(site: RunningCluster, node: str) -> str:
     """Return the address of the SB member that a chassis' ovn-controller is connected to; "" for none."""
     argv = ["ss", "-Htnp", "state", "established", "dport", "=", ":6642"]
     lines = [line for line in site.lab.node(node).run(argv).stdout.splitlines() if "ovn-controller" in line]
@@ -77,7 +77,7 @@ def sb_connection(site: Site, node: str) -> str:
 
 
 @pytest.mark.ci
-def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Site) -> None:
+def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: RunningCluster) -> None:
     site = breakable
     address = eventually_sync(lambda: sb_connection(site, "n1"), within_s=10)
     member = next(node for node in site.lab.nodes.values() if node.spec and node.spec.address == address)
@@ -100,7 +100,7 @@ def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Si
     eventually_sync(realised, within_s=60)
 
 
-def nb_follower(site: Site) -> tuple[Callable[[], RaftStatus], Partition]:
+def nb_follower(site: RunningCluster) -> tuple[Callable[[], RaftStatus], Partition]:
     """Return a function that reads a follower's status, and a partition of its host that is not injected yet."""
     leader = site.status()["databases"]["nb"]["leader"]
     follower = site.lab.node(next(name for name in CENTRALS if name != leader))
@@ -111,14 +111,14 @@ def nb_follower(site: Site) -> tuple[Callable[[], RaftStatus], Partition]:
     return status, Partition(lab=site.lab, nodes=(follower.name,))
 
 
-def answers_reads(site: Site, name: str) -> bool:
+def answers_reads(site: RunningCluster, name: str) -> bool:
     """Whether ovn-nbctl on a host accepts the NB member at that host's address."""
     node, cluster = site.lab.node(name), site.lab.spec.cluster()
     options = (*command_options(cluster, Database.NB), f"--db={cluster.remote(node.spec.address, Database.NB)}")
     return node.run(["ovn-nbctl", *options, "--no-leader-only", "--timeout=3", "ls-list"], timeout_s=20).ok
 
 
-def test_partitioned_member_refuses_clients_until_it_returns(breakable: Site) -> None:
+def test_partitioned_member_refuses_clients_until_it_returns(breakable: RunningCluster) -> None:
     status, fault = nb_follower(breakable)
     timer_s = status().election_timer_ms / 1000
     assert answers_reads(breakable, *fault.nodes)
@@ -132,7 +132,7 @@ def test_partitioned_member_refuses_clients_until_it_returns(breakable: Site) ->
     eventually_sync(lambda: status().is_serving and answers_reads(breakable, *fault.nodes), within_s=30)
 
 
-def test_member_accepts_clients_after_a_partition_in_which_its_agent_died(breakable: Site) -> None:
+def test_member_accepts_clients_after_a_partition_in_which_its_agent_died(breakable: RunningCluster) -> None:
     _, fault = nb_follower(breakable)
     (name,) = fault.nodes
     fault.inject()
@@ -145,7 +145,7 @@ def test_member_accepts_clients_after_a_partition_in_which_its_agent_died(breaka
     kill.heal()
 
 
-def northd_states(site: Site) -> dict[str, str]:
+def northd_states(site: RunningCluster) -> dict[str, str]:
     argv = ["ovs-appctl", "-T", "3", "-t", "/run/ovn/ovn-northd.ctl", "status"]
     return {
         name: site.lab.node(name).run(argv, timeout_s=10).stdout.strip().removeprefix("Status: ") for name in CENTRALS
@@ -153,7 +153,7 @@ def northd_states(site: Site) -> dict[str, str]:
 
 
 @pytest.mark.ci
-def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: Site) -> None:
+def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: RunningCluster) -> None:
     site = breakable
     eventually_sync(lambda: sorted(northd_states(site).values()) == ["active", "standby", "standby"], within_s=30)
     before = northd_states(site)
@@ -193,7 +193,7 @@ def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: Si
     assert site.lab.node(active).daemon("northd") != victim
 
 
-def test_member_rejoins_after_its_disk_was_full(breakable: Site) -> None:
+def test_member_rejoins_after_its_disk_was_full(breakable: RunningCluster) -> None:
     """ovsdb-server never recovers from a failed write and corrupts its log, so the agent stops it first."""
     leader = breakable.status()["databases"]["nb"]["leader"]
     fault = or_skip(DiskFull(lab=breakable.lab, node=leader))

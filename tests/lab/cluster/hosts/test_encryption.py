@@ -1,7 +1,7 @@
 """The databases accept only TLS connections from the cluster's hosts."""
 
 import pytest
-from tests.lab.cluster.site import FULL, Site
+from tests.lab.cluster.site import FULL, RunningCluster
 
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.pki.ca import CertificateAuthority, new_key, request
@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 KEYS = ("--private-key={0}/host-key.pem", "--certificate={0}/host.pem", "--ca-cert={0}/ca.pem")
 
 
-def databases_at(site: Site, remote: str, keys: str = "", node: str = "c1") -> str:
+def databases_at(site: RunningCluster, remote: str, keys: str = "", node: str = "c1") -> str:
     """Return the output of `list-dbs` against this server. A central host may reach every port."""
     options = [each.format(keys) for each in KEYS] if keys else []
     return site.lab.node(node).run(["ovsdb-client", "--timeout=5", *options, "list-dbs", remote]).stdout
@@ -20,7 +20,7 @@ def databases_at(site: Site, remote: str, keys: str = "", node: str = "c1") -> s
 
 @pytest.mark.ci
 @pytest.mark.parametrize("database", Database)
-def test_database_accepts_only_cluster_hosts(site: Site, database: Database) -> None:
+def test_database_accepts_only_cluster_hosts(site: RunningCluster, database: Database) -> None:
     cluster: Cluster = site.lab.spec.cluster()
     plain = Cluster(name=cluster.name, hosts=cluster.hosts)
     client, central = cluster.centrals[:2]
@@ -36,7 +36,7 @@ def test_database_accepts_only_cluster_hosts(site: Site, database: Database) -> 
 
 
 @pytest.mark.ci
-def test_gateway_reaches_only_the_ports_with_rbac(site: Site) -> None:
+def test_gateway_reaches_only_the_ports_with_rbac(site: RunningCluster) -> None:
     cluster = site.lab.spec.cluster()
     central = cluster.centrals[1]
     remotes = {cluster.remote(central.address, each) for each in Database}

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import RunningCluster, ping
 from tests.lab.listening import is_served, serving
 from tests.waiting import eventually_sync
 
@@ -26,7 +26,7 @@ def closed(node: Node) -> set[str]:
 
 
 @pytest.mark.ci
-def test_physical_network_reaches_no_service_until_the_bridge_has_an_address(site: Site) -> None:
+def test_physical_network_reaches_no_service_until_the_bridge_has_an_address(site: RunningCluster) -> None:
     host, outside = site.lab.node("n1"), site.outside
     scoped = f"{link_local(host, BRIDGE)}%br-trunk"
     with serving(host, "::", PORT):
@@ -41,7 +41,7 @@ def test_physical_network_reaches_no_service_until_the_bridge_has_an_address(sit
         eventually_sync(lambda: not is_served(outside, scoped, PORT), within_s=10)
 
 
-def test_rules_are_restored_soon_after_a_firewall_reload(site: Site) -> None:
+def test_rules_are_restored_soon_after_a_firewall_reload(site: RunningCluster) -> None:
     host, wanted = site.lab.node("n1"), {"on-eth0", "on-eth1", "on-w-vm1", BRIDGE}
     assert wanted <= closed(host)
     host.run(["nft", "flush", "ruleset"]).checked()

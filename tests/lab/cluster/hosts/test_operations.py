@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.lab.cluster.hosts.operations_support import kill_agent
 from tests.lab.cluster.hosts.upgrade_support import has_rebooted
-from tests.lab.cluster.site import CENTRALS, FULL, Site, quiet
+from tests.lab.cluster.site import CENTRALS, FULL, RunningCluster, quiet
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
@@ -42,11 +42,11 @@ def held_halfway(executor: Node, target: Node, words: tuple[str, ...]) -> Iterat
         agent.signal(signal.SIGCONT)
 
 
-def leaders(site: Site) -> set[str | None]:
+def leaders(site: RunningCluster) -> set[str | None]:
     return {one["leader"] for one in site.status()["databases"].values()}
 
 
-def roles(site: Site) -> tuple[Node, Node, Node]:
+def roles(site: RunningCluster) -> tuple[Node, Node, Node]:
     """Return the leader of NB as the target, and the two other central hosts."""
     target = site.status()["databases"]["nb"]["leader"]
     executor, observer = (site.lab.node(name) for name in CENTRALS if name != target)
@@ -57,7 +57,7 @@ def roles(site: Site) -> tuple[Node, Node, Node]:
     ("kind", "victim"),
     [(kind, victim) for kind in COMMANDS for victim in ("command", "target", "executor", "executor-for-good")],
 )
-def test_operation_completes_after_a_kill(breakable: Site, kind: str, victim: str) -> None:
+def test_operation_completes_after_a_kill(breakable: RunningCluster, kind: str, victim: str) -> None:
     site = breakable
     target, executor, observer = roles(site)
     servers = {name: target.daemon(name) for name in ("nb", "sb", "ovenbird")}
@@ -80,7 +80,7 @@ def test_operation_completes_after_a_kill(breakable: Site, kind: str, victim: st
     assert {server.is_alive for server in servers.values()} == {kind != "restart"}
 
 
-def test_aborted_restart_restarts_nothing(breakable: Site) -> None:
+def test_aborted_restart_restarts_nothing(breakable: RunningCluster) -> None:
     target, executor, observer = roles(breakable)
     server = target.daemon("sb")
     with held_halfway(executor, target, COMMANDS["restart"]) as command:

@@ -1,7 +1,7 @@
 """`ovenbird pause`: manual changes are kept, every host shows who paused and why, and the pause expires."""
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, RunningCluster, ping
 from tests.lab.cluster.status.check_support import nbctl
 from tests.waiting import eventually_sync
 
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 LATE = "kind: Network\nname: late\nspec: {cidr: 192.168.78.0/24}\n"
 
 
-def is_changed(site: Site) -> bool:
+def is_changed(site: RunningCluster) -> bool:
     """Return whether the manual change to one of our rows is still there."""
     return [row["dhcpv4_options"] for row in site.nb("Logical_Switch_Port", "dhcpv4_options", where=["name=vm4"])] == [
         []
@@ -25,11 +25,11 @@ def is_paused(node: Node) -> bool:
     return "agent.paused" in node.logs()["agent"].read_text().split("agent.resumed")[-1]
 
 
-def is_late_there(site: Site) -> bool:
+def is_late_there(site: RunningCluster) -> bool:
     return site.nb("Logical_Switch", "name", where=["name=late"]) != []
 
 
-def test_drift_is_not_repaired_during_a_pause_and_gateways_still_fail_over(breakable: Site) -> None:
+def test_drift_is_not_repaired_during_a_pause_and_gateways_still_fail_over(breakable: RunningCluster) -> None:
     site = breakable
     before, standby = site.lab.node("n1").daemon("ovn-controller"), site.standby("r1")
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
@@ -58,7 +58,7 @@ def test_drift_is_not_repaired_during_a_pause_and_gateways_still_fail_over(break
 
 
 @pytest.mark.parametrize(("fault", "daemon"), [(Kill, "vswitchd"), (Stop, "vswitchd"), (Exit, "ovsdb-server")])
-def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Site, fault, daemon) -> None:
+def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: RunningCluster, fault, daemon) -> None:
     site, node = breakable, breakable.lab.node("n1")
     before = node.daemon(daemon)
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
@@ -70,7 +70,7 @@ def test_paused_host_restarts_the_switch_that_carries_its_address(breakable: Sit
         assert site.cli("resume").status == 0
 
 
-def test_paused_gateway_keeps_restarting_a_crashing_ovsdb_server(breakable: Site) -> None:
+def test_paused_gateway_keeps_restarting_a_crashing_ovsdb_server(breakable: RunningCluster) -> None:
     """The outage lasts until the gateway gives up SB, so its reconciliation of the switch fails meanwhile."""
     site, node = breakable, breakable.lab.node(breakable.standby("r1"))
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
@@ -85,7 +85,7 @@ def test_paused_gateway_keeps_restarting_a_crashing_ovsdb_server(breakable: Site
 
 
 @pytest.mark.ci
-def test_pause_expires_automatically(site: Site) -> None:
+def test_pause_expires_automatically(site: RunningCluster) -> None:
     assert site.cli("pause", "--for", "3s", "--reason", "a look").status == 0
     site.apply(LATE)
     eventually_sync(lambda: is_late_there(site), within_s=10)
@@ -93,7 +93,7 @@ def test_pause_expires_automatically(site: Site) -> None:
     site.delete(("Network", "late"))
 
 
-def test_resume_ends_a_pause_early_and_invalid_pauses_are_refused(site: Site) -> None:
+def test_resume_ends_a_pause_early_and_invalid_pauses_are_refused(site: RunningCluster) -> None:
     assert site.cli("pause", "--reason", " ").status == UserError.exit_status
     assert site.cli("pause", "--for", "2d", "--reason", "x").status == UserError.exit_status
     assert "was not paused" in site.cli("resume").out

@@ -7,7 +7,7 @@ import time
 import pytest
 from tests.lab.cluster.gateways.evidence_support import expect
 from tests.lab.cluster.gateways.failover_support import PORTS, outages_ms, traffic
-from tests.lab.cluster.site import GATEWAYS, OUTSIDE, Site, ping
+from tests.lab.cluster.site import GATEWAYS, OUTSIDE, RunningCluster, ping
 from tests.lab.drift.changes import REINSTALL
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync, stays_true
@@ -24,13 +24,13 @@ pytestmark = pytest.mark.lab
 BULK = 3000
 
 
-def test_hung_vswitchd_of_a_compute_host_is_restarted(breakable: Site) -> None:
+def test_hung_vswitchd_of_a_compute_host_is_restarted(breakable: RunningCluster) -> None:
     Stop(lab=breakable.lab, node="n1", daemon="vswitchd").inject()
     assert not ping(breakable.workload("vm1"), OUTSIDE)
     eventually_sync(lambda: ping(breakable.workload("vm1"), OUTSIDE), within_s=20)
 
 
-def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom(breakable: Site) -> None:
+def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom(breakable: RunningCluster) -> None:
     site = breakable
     alone = [("c1", "nb"), ("n1", "ovn-controller")]
     stops = [Stop(lab=site.lab, node=host, daemon=name) for host, name in alone]
@@ -50,7 +50,7 @@ def test_hung_daemons_are_restarted_unless_the_other_hosts_have_the_same_symptom
     eventually_sync(lambda: not relays[1].victim.is_alive, within_s=10)
 
 
-def test_flow_that_is_added_right_after_a_restart_of_ovn_controller_is_reported(breakable: Site) -> None:
+def test_flow_that_is_added_right_after_a_restart_of_ovn_controller_is_reported(breakable: RunningCluster) -> None:
     node, flow = breakable.lab.node("n1"), "priority=60000,udp,tp_dst=7777"
     add = f"ovs-ofctl add-flow br-int {flow},actions=drop"
     await_removal = f"while ovs-ofctl dump-flows br-int udp,tp_dst=7777 | grep -q {flow}; do sleep 0.02; done"
@@ -71,7 +71,9 @@ def test_flow_that_is_added_right_after_a_restart_of_ovn_controller_is_reported(
     eventually_sync(lambda: "flows of br-int" not in str(breakable.status()["warnings"]), within_s=20)
 
 
-def test_session_that_ends_with_ovn_controller_is_not_foreign_if_a_busy_switch_logs_it_late(breakable: Site) -> None:
+def test_session_that_ends_with_ovn_controller_is_not_foreign_if_a_busy_switch_logs_it_late(
+    breakable: RunningCluster,
+) -> None:
     node = breakable.lab.node("n1")
     controller, busy = node.daemon("ovn-controller"), Stop(lab=breakable.lab, node="n1", daemon="vswitchd")
     hello = struct.pack("!BBHI", 1, 0, 8, 0)
@@ -98,7 +100,7 @@ def test_session_that_ends_with_ovn_controller_is_not_foreign_if_a_busy_switch_l
     stays_true(lambda: reports() == before, for_s=3 * LOG_POLL_S)
 
 
-def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable: Site) -> None:
+def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable: RunningCluster) -> None:
     site = breakable
 
     def is_muted(host):
@@ -115,7 +117,7 @@ def test_no_gateway_is_muted_while_the_switch_between_all_hosts_is_out(breakable
 
 
 @pytest.mark.destructive
-def test_busy_gateway_keeps_its_routers_and_a_drain_waits_for_a_busy_sender(site: Site) -> None:
+def test_busy_gateway_keeps_its_routers_and_a_drain_waits_for_a_busy_sender(site: RunningCluster) -> None:
     active, standby = site.active("r1"), site.standby("r1")
     busy = [site.lab.node(host).daemon("ovn-controller") for host in (active, "n1")]
     ports = (f"-- lsp-add green x{n} -- lsp-set-addresses x{n} 0a:00:00:00:{n >> 8:x}:{n & 255:x}" for n in range(BULK))

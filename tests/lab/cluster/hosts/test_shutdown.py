@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FLOATING, FULL, OUTSIDE, ROUTERS, Site
+from tests.lab.cluster.site import CENTRALS, FLOATING, FULL, OUTSIDE, ROUTERS, RunningCluster
 from tests.waiting import eventually_sync
 
 from ovenbird.model.layout import Layout
@@ -23,7 +23,7 @@ BFD_MS = 600
 """The minimum outage of an unplanned gateway failure with `timers: normal`."""
 
 
-def shut_down(site: Site, host: str) -> PowerOff:
+def shut_down(site: RunningCluster, host: str) -> PowerOff:
     """Do what the package's units do at shutdown, and return the fault that cuts the power."""
     node = site.lab.node(host)
     node.run(["touch", str(LAYOUT.shutdown_request)], timeout_s=10).checked()
@@ -31,7 +31,7 @@ def shut_down(site: Site, host: str) -> PowerOff:
     return PowerOff(lab=site.lab, node=host)
 
 
-def test_gateway_hands_over_its_routers_and_they_fail_back_automatically(breakable: Site) -> None:
+def test_gateway_hands_over_its_routers_and_they_fail_back_automatically(breakable: RunningCluster) -> None:
     site = breakable
     gateway = site.active("r1")
     with Load(site.lab, STREAMS, interval_ms=20) as load:
@@ -49,7 +49,7 @@ def test_gateway_hands_over_its_routers_and_they_fail_back_automatically(breakab
     eventually_sync(lambda: site.active("r1") == gateway, within_s=60)
 
 
-def test_central_host_transfers_database_leadership_and_northd_before_it_powers_off(breakable: Site) -> None:
+def test_central_host_transfers_database_leadership_and_northd_before_it_powers_off(breakable: RunningCluster) -> None:
     site = breakable
     leader = site.status()["databases"]["nb"]["leader"]
     off = shut_down(site, leader)

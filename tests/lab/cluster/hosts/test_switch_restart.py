@@ -6,7 +6,7 @@ import time
 import pytest
 from tests.lab.cluster.gateways.failover_support import STREAMS, flows, outages_ms, traffic
 from tests.lab.cluster.hosts.switch_restart_support import serving
-from tests.lab.cluster.site import GATEWAYS, Site
+from tests.lab.cluster.site import GATEWAYS, RunningCluster
 from tests.releases import OVN
 from tests.waiting import eventually_sync
 
@@ -17,7 +17,7 @@ from ovenbird_lab.lab.faults import Kill, Partition
 pytestmark = pytest.mark.lab
 
 
-def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site) -> None:
+def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: RunningCluster) -> None:
     site, limit_ms = breakable, breakable.outage_limit_ms()
     active = site.active("r1")
     victim = site.lab.node(active).daemon("vswitchd")
@@ -39,7 +39,7 @@ def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site)
     assert all(outage < limit_ms for outage in outages.values()), outages
 
 
-def test_vswitchd_that_is_adopted_before_it_has_a_datapath_accepts_small_fragments(breakable: Site) -> None:
+def test_vswitchd_that_is_adopted_before_it_has_a_datapath_accepts_small_fragments(breakable: RunningCluster) -> None:
     """Its monitor restarts it at once, but it creates the datapath only when it has read conf.db."""
     site, node = breakable, breakable.lab.node(breakable.standby("r1"))
     if site.facts(node.name)["datapath"] != "netdev":
@@ -56,13 +56,13 @@ def test_vswitchd_that_is_adopted_before_it_has_a_datapath_accepts_small_fragmen
     eventually_sync(lambda: "min v4 frag size: 400" in node.run(status).stdout, within_s=5)
 
 
-def controller(site: Site, node: str) -> str:
+def controller(site: RunningCluster, node: str) -> str:
     """Return ovn-controller's own status: running or paused."""
     words = 'ovn-appctl -t "/run/ovn/ovn-controller.$(cat /run/ovn/ovn-controller.pid).ctl" debug/status'
     return site.lab.node(node).run(["sh", "-c", words]).stdout.strip()
 
 
-def test_ovn_controller_is_paused_until_a_restarted_vswitchd_sees_the_other_gateways(breakable: Site) -> None:
+def test_ovn_controller_is_paused_until_a_restarted_vswitchd_sees_the_other_gateways(breakable: RunningCluster) -> None:
     site = breakable
     active = site.active("r1")
     (standby,) = (name for name in GATEWAYS if name != active)

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.lab.cluster.hosts.upgrade_support import has_rebooted
-from tests.lab.cluster.site import FULL, GATEWAYS, Site
+from tests.lab.cluster.site import FULL, GATEWAYS, RunningCluster
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Refused
@@ -10,12 +10,12 @@ from ovenbird.model.errors import Refused
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
-def drained(site: Site) -> list[str]:
+def drained(site: RunningCluster) -> list[str]:
     return [one["name"] for one in site.api.get("/v1/gateways")["gateways"] if one["drained"]]
 
 
 @pytest.mark.ci
-def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: Site) -> None:
+def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: RunningCluster) -> None:
     site, name = breakable, breakable.active("r1")
     other = next(gateway for gateway in GATEWAYS if gateway != name)
     ready = site.cli("upgrade", "host", name)
@@ -32,7 +32,7 @@ def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: S
     assert "back in service" in site.cli("upgrade", "host", name).out, "the upgrade must not start again"
 
 
-def test_aborted_upgrade_leaves_a_previously_drained_gateway_drained(breakable: Site) -> None:
+def test_aborted_upgrade_leaves_a_previously_drained_gateway_drained(breakable: RunningCluster) -> None:
     site, standby = breakable, breakable.standby("r1")
     assert site.cli("gateway", "drain", standby).status == 0
     try:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.interfaces.command import ovenbird
-from tests.lab.cluster.site import CENTRALS, FULL, Site
+from tests.lab.cluster.site import CENTRALS, FULL, RunningCluster
 
 from ovenbird_lab.lab.process import Completed
 
@@ -15,7 +15,7 @@ NETWORK = "kind: Network\nname: desk\nspec: {cidr: 192.168.77.0/24}\n"
 
 
 @pytest.mark.ci
-def test_user_works_from_their_own_machine_until_access_is_revoked(site: Site) -> None:
+def test_user_works_from_their_own_machine_until_access_is_revoked(site: RunningCluster) -> None:
     desk, (first, *_, last) = site.lab.node("n2"), CENTRALS
 
     def run(*words: str, given: str = "") -> Completed:
@@ -41,7 +41,7 @@ def test_user_works_from_their_own_machine_until_access_is_revoked(site: Site) -
     assert (out.status, "`ovenbird access add anna" in out.stderr) == (3, True), out
 
 
-def test_ambiguity_between_a_context_and_a_lab_is_refused(site: Site, tmp_path: Path) -> None:
+def test_ambiguity_between_a_context_and_a_lab_is_refused(site: RunningCluster, tmp_path: Path) -> None:
     chosen = tmp_path / "ovenbird/contexts/chosen"
     chosen.parent.mkdir(parents=True)
     chosen.write_text("blue")

@@ -1,6 +1,6 @@
 """What `test_dns.py` shares with other tests."""
 
-from tests.lab.cluster.site import OUTSIDE, Site
+from tests.lab.cluster.site import OUTSIDE, RunningCluster
 
 BLUE = "{{kind: Network, name: blue, spec: {{cidr: 192.168.1.0/24, router: r1{}}}}}"
 LEASE = """
@@ -19,12 +19,12 @@ getent "$@"
 """
 
 
-def dhcp_settings(site: Site, name: str) -> str:
+def dhcp_settings(site: RunningCluster, name: str) -> str:
     """Return the DNS settings that DHCP gives a workload, in resolv.conf format."""
     return site.workload(name).run(["sh", "-c", LEASE], timeout_s=20).stdout
 
 
-def found(site: Site, name: str, *words: str) -> set[str]:
+def found(site: RunningCluster, name: str, *words: str) -> set[str]:
     """Return the distinct words of a lookup by a workload's resolver, with the settings that DHCP provides."""
     settings = "search blue.example\nnameserver " + OUTSIDE + "\n"
     argv = ["unshare", "-m", "sh", "-c", RESOLVE, "sh", settings, *words]

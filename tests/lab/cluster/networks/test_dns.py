@@ -8,7 +8,7 @@ from itertools import product
 
 import pytest
 from tests.lab.cluster.networks.dns_support import BLUE, dhcp_settings, found
-from tests.lab.cluster.site import ADDRESS, OUTSIDE, Site
+from tests.lab.cluster.site import ADDRESS, OUTSIDE, RunningCluster
 from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.lab
@@ -31,7 +31,7 @@ while True:
 
 
 @pytest.fixture(scope="module")
-def named(whole: Site) -> Iterator[Site]:
+def named(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with a domain on one of its networks, and an external DNS server."""
     argv = ["python3", "-c", UPSTREAM]
     server = whole.outside.popen(argv, stdout=subprocess.PIPE, text=True, start_new_session=True)
@@ -46,13 +46,13 @@ def named(whole: Site) -> Iterator[Site]:
 
 
 @pytest.mark.ci
-def test_dhcp_provides_the_domain_and_the_dns_servers(named: Site) -> None:
+def test_dhcp_provides_the_domain_and_the_dns_servers(named: RunningCluster) -> None:
     wanted = f"search blue.example\nnameserver {OUTSIDE}\n"
     eventually_sync(lambda: dhcp_settings(named, "vm1") == wanted, within_s=10)
 
 
 @pytest.mark.ci
-def test_workloads_resolve_each_other_themselves_and_external_names(named: Site) -> None:
+def test_workloads_resolve_each_other_themselves_and_external_names(named: RunningCluster) -> None:
     for name, other in product(("vm1", "vm3"), repeat=2):
         both = {ADDRESS[other], f"{other}.blue.example"}
         eventually_sync(
@@ -62,7 +62,7 @@ def test_workloads_resolve_each_other_themselves_and_external_names(named: Site)
     assert FAR in found(named, "vm1", "ahosts", "www.example.org")
 
 
-def test_dns_record_is_added_and_removed_with_its_port(named: Site) -> None:
+def test_dns_record_is_added_and_removed_with_its_port(named: RunningCluster) -> None:
     named.apply("{kind: Port, name: late, spec: {network: blue, address: 192.168.1.77}}")
     try:
         eventually_sync(lambda: "192.168.1.77" in found(named, "vm1", "ahosts", "late"), within_s=10)

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 from tests.lab.cluster.datagrams import AAAA, PTR, Datagram, echoing, query, responders
-from tests.lab.cluster.site import OUTSIDE, Site, own_address6
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, own_address6
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.lab.workloads.internal_load_balancers_support import capabilities_of
 from tests.waiting import eventually_sync
@@ -57,7 +57,7 @@ INTERNAL, PUBLIC = query("member.zone.example"), query("www.example.org")
 
 
 @pytest.fixture(scope="module")
-def zone(whole: Site) -> Iterator[Site]:
+def zone(whole: RunningCluster) -> Iterator[RunningCluster]:
     """A network with a domain. Its workloads "ns" and "shut" and the outside have servers on port 53."""
     with ExitStack() as stack:
         whole.apply(DECLARED if has_groups(whole) else re.sub(r", security_groups: \[.*?\]", "", DECLARED))
@@ -73,24 +73,24 @@ def zone(whole: Site) -> Iterator[Site]:
         yield whole
 
 
-def has_groups(site: Site) -> bool:
+def has_groups(site: RunningCluster) -> bool:
     """Whether this OVN can have security groups in a network with a domain."""
     return capabilities_of(site.central()).marks_dns_responses
 
 
-def place(site: Site, name: str) -> Node | Workload:
+def place(site: RunningCluster, name: str) -> Node | Workload:
     return site.outside if name == "outside" else site.lab.node(WHERE[name]).workload(name)
 
 
-def address6(site: Site, name: str) -> str:
+def address6(site: RunningCluster, name: str) -> str:
     return own_address6(site.lab.node(WHERE[name]).workload(name))
 
 
-def findings(site: Site) -> set[str]:
+def findings(site: RunningCluster) -> set[str]:
     return {each["rule"] for each in site.api.get("/v1/check")["findings"] if each["subject"] == "Network/zone"}
 
 
-def expect(site: Site, cases: Mapping[str, Mapping[Datagram, str]]) -> None:
+def expect(site: RunningCluster, cases: Mapping[str, Mapping[Datagram, str]]) -> None:
     """Wait until each datagram of each sender gets its reply from the given responder."""
 
     def holds(name: str) -> bool:
@@ -103,7 +103,7 @@ def expect(site: Site, cases: Mapping[str, Mapping[Datagram, str]]) -> None:
 
 
 @pytest.mark.ci
-def test_other_networks_reach_a_dns_server_but_get_no_internal_names(zone: Site) -> None:
+def test_other_networks_reach_a_dns_server_but_get_no_internal_names(zone: RunningCluster) -> None:
     def asking(server: tuple[str, int], shut: str) -> dict[Datagram, str]:
         names = (INTERNAL, query(NS, PTR), query("ns.zone.example", AAAA))
         hidden = {Datagram(*target, name): "nobody" for target in (server, (shut, 53)) for name in names}
@@ -122,7 +122,7 @@ def test_other_networks_reach_a_dns_server_but_get_no_internal_names(zone: Site)
 
 
 @pytest.mark.ci
-def test_networks_of_one_router_share_their_names_and_no_others(zone: Site) -> None:
+def test_networks_of_one_router_share_their_names_and_no_others(zone: RunningCluster) -> None:
     beside = "{{kind: Network, name: beside, spec: {{cidr: 10.53.2.0/24, cidr6: 'fd00:53:2::/64', router: {}}}}}"
     named = f", domain: beside.example, dns: [{OUTSIDE}]"
     theirs = INTERNAL, query(NS, PTR), query("ns.zone.example", AAAA)
@@ -141,7 +141,7 @@ def test_networks_of_one_router_share_their_names_and_no_others(zone: Site) -> N
         zone.apply(beside.format("r2"))
 
 
-def test_workloads_with_groups_get_responses_from_ovn_and_from_servers(zone: Site) -> None:
+def test_workloads_with_groups_get_responses_from_ovn_and_from_servers(zone: RunningCluster) -> None:
     names = (INTERNAL, query("Member.ZONE.example"), query("shared.zone.example"), query("ns.zone.example", AAAA))
     servers = (OUTSIDE, NS, address6(zone, "ns"))
     cases = {Datagram(server, 53, name): "ovn" for server in servers for name in names}
@@ -153,7 +153,7 @@ def test_workloads_with_groups_get_responses_from_ovn_and_from_servers(zone: Sit
     expect(zone, {"shut": cases})
 
 
-def test_source_port_53_passes_no_group(zone: Site) -> None:
+def test_source_port_53_passes_no_group(zone: RunningCluster) -> None:
     if not has_groups(zone):
         with pytest.raises(UserError) as refused:
             zone.apply(DECLARED)

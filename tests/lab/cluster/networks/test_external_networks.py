@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, OUTSIDE_VLAN, SPACING_MS, VLAN, Site, ping
+from tests.lab.cluster.site import OUTSIDE, OUTSIDE_VLAN, SPACING_MS, VLAN, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.drill.load.load import Load, Stream
@@ -27,13 +27,13 @@ PLACES = {"vm8": "n1", "vm9": "n2"}
 CLEANUP = [("FloatingIP", "inward"), ("Port", "vm8"), ("Port", "vm9"), ("Network", "two-ways")]
 
 
-def router(site: Site, *further: dict[str, str]) -> None:
+def router(site: RunningCluster, *further: dict[str, str]) -> None:
     spec = {"external": MAIN, "further": list(further), "gateways": {"failback_delay_s": 5}}
     site.apply(json.dumps({"kind": "Router", "name": "r2", "spec": spec}))
 
 
 @pytest.fixture
-def two_ways(site: Site) -> Iterator[Site]:
+def two_ways(site: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with workloads behind r2, which has one external network, and with a remote client."""
     site.apply(BEHIND)
     for port, node in PLACES.items():
@@ -52,7 +52,7 @@ def two_ways(site: Site) -> Iterator[Site]:
         site.settled()
 
 
-def first_port_rows(site: Site) -> list[object]:
+def first_port_rows(site: RunningCluster) -> list[object]:
     """Return all NB rows of the original gateway port."""
     return [
         site.nb(
@@ -69,13 +69,13 @@ def first_port_rows(site: Site) -> list[object]:
     ]
 
 
-def own(site: Site) -> list[str]:
+def own(site: RunningCluster) -> list[str]:
     assigned = site.api.get("/v1/objects/Router/r2")["assigned"]
     return [assigned["address"], *assigned.get("others", ())]
 
 
 @pytest.mark.ci
-def test_second_external_network_is_added_and_removed_without_affecting_the_first(two_ways: Site) -> None:
+def test_second_external_network_is_added_and_removed_without_affecting_the_first(two_ways: RunningCluster) -> None:
     site = two_ways
     vm8, vm9 = (site.lab.node(node).workload(port) for port, node in PLACES.items())
     eventually_sync(lambda: ping(vm8, OUTSIDE), within_s=20)

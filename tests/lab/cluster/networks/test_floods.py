@@ -4,7 +4,7 @@ import json
 import socket
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, ping
 from tests.lab.differential.wire import entered
 from tests.lab.guest_events import network_namespace, shell
 from tests.lab.labs import Topology
@@ -27,19 +27,19 @@ SPLIT = "controller(userdata=00.00.00.1b"
 """With this action, ovn-controller 25.03 delivers a flood in several parts, each of which stays below the limit."""
 
 
-def declare(site: Site, objects: list[tuple[str, str, dict]]) -> None:
+def declare(site: RunningCluster, objects: list[tuple[str, str, dict]]) -> None:
     text = "\n---\n".join(json.dumps({"kind": kind, "name": name, "spec": spec}) for kind, name, spec in objects)
     done = site.cli("apply", "-f", "-", "--wait", "--timeout", "200", given=text, timeout_s=240)
     assert done.status == 0, done
 
 
-def floods(site: Site) -> dict[str, str]:
+def floods(site: RunningCluster) -> dict[str, str]:
     return {
         each["subject"]: each["message"] for each in site.api.get("/v1/check")["findings"] if "flood" in each["rule"]
     }
 
 
-def start_guests(site: Site, numbers: range) -> None:
+def start_guests(site: RunningCluster, numbers: range) -> None:
     declare(site, [("Port", f"p{n}", {"network": "big", "port_security": n > 0}) for n in numbers])
     host = site.lab.node("h1")
     links = "".join(f"link add p{n} up type veth peer name g{n}\nlink set g{n} up\n" for n in numbers)
@@ -51,7 +51,7 @@ def start_guests(site: Site, numbers: range) -> None:
     )
 
 
-def broadcast_arrives(site: Site, at: str) -> bool:
+def broadcast_arrives(site: RunningCluster, at: str) -> bool:
     with (
         entered(network_namespace(site.lab.node("h1"))),
         socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender,
@@ -69,7 +69,7 @@ def broadcast_arrives(site: Site, at: str) -> bool:
 
 @pytest.mark.topology(Topology.of("nodes: [{name: h1, roles: [central, compute]}]"))
 def test_guests_of_one_network_on_one_host(lab: Lab) -> None:
-    site = Site(lab)
+    site = RunningCluster(lab)
     shell(lab.node("h1"), "sysctl -qw net.ipv6.conf.default.disable_ipv6=1")
     declare(site, [("Network", "big", {"cidr": "10.80.0.0/22"})])
     start_guests(site, range(MAX_WORKLOADS))
@@ -93,7 +93,7 @@ def test_guests_of_one_network_on_one_host(lab: Lab) -> None:
 
 @pytest.mark.topology(Topology.of("nodes: [{name: h1, roles: [central, gateway]}]"))
 def test_routers_on_one_external_network(lab: Lab) -> None:
-    site, count = Site(lab), MAX_ROUTERS
+    site, count = RunningCluster(lab), MAX_ROUTERS
     public = {"physnet": "ext", "cidr": "172.16.0.0/24", "gateway": OUTSIDE}
     routers = [
         ("Router", f"r{n}", {"external": {"network": "public", "address": f"172.16.0.{n}"}})

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 from tests.lab.cluster.datagrams import Datagram, echoing, replies
-from tests.lab.cluster.site import Site, ping
+from tests.lab.cluster.site import RunningCluster, ping
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.waiting import eventually_sync
 
@@ -37,7 +37,7 @@ LARGE = bytes(3000)
 
 
 @pytest.fixture(scope="module")
-def narrow(whole: Site) -> Iterator[Site]:
+def narrow(whole: RunningCluster) -> Iterator[RunningCluster]:
     with ExitStack() as stack:
         whole.apply(DECLARED)
         stack.callback(whole.delete, *(document.key for document in parse_documents(DECLARED, "test")))
@@ -49,7 +49,7 @@ def narrow(whole: Site) -> Iterator[Site]:
 
 
 @pytest.mark.ci
-def test_fragments_pass_a_rule_without_ports(narrow: Site) -> None:
+def test_fragments_pass_a_rule_without_ports(narrow: RunningCluster) -> None:
     trusted = narrow.lab.node("n2").workload("trusted")
     eventually_sync(
         lambda: replies(trusted, {"large": Datagram(RECEIVER, 5001, LARGE)}) == {"large": LARGE}, within_s=10
@@ -57,7 +57,7 @@ def test_fragments_pass_a_rule_without_ports(narrow: Site) -> None:
     assert ping(trusted, RECEIVER, options=["-s", "3000"])
 
 
-def test_fragments_pass_a_rule_with_ports_unless_check_says_otherwise(narrow: Site) -> None:
+def test_fragments_pass_a_rule_with_ports_unless_check_says_otherwise(narrow: RunningCluster) -> None:
     stranger = narrow.lab.node("n1").workload("stranger")
     is_limited = any(each["rule"] == "datapath.fragments" for each in narrow.api.get("/v1/check")["findings"])
     sent = {
@@ -69,7 +69,7 @@ def test_fragments_pass_a_rule_with_ports_unless_check_says_otherwise(narrow: Si
     eventually_sync(lambda: set(replies(stranger, sent)) == expected, within_s=10)
 
 
-def test_fragmented_echo_request_is_not_taken_for_a_reply(narrow: Site) -> None:
+def test_fragmented_echo_request_is_not_taken_for_a_reply(narrow: RunningCluster) -> None:
     stranger = narrow.lab.node("n1").workload("stranger")
     eventually_sync(lambda: replies(stranger, {"small": Datagram(RECEIVER, 5000)}), within_s=10)
     assert not ping(stranger, RECEIVER, options=["-s", "3000"])

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.cluster.announcements import REPEATED, repeated_s, sent_s
 from tests.lab.cluster.gateway_watch import GatewayWatch
-from tests.lab.cluster.site import DECLARED, GATEWAYS, OUTSIDE6, VLAN, Site, own_address6, ping, seconds_of
+from tests.lab.cluster.site import DECLARED, GATEWAYS, OUTSIDE6, VLAN, RunningCluster, own_address6, ping, seconds_of
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database
@@ -125,7 +125,7 @@ print(json.dumps({"dns": addresses(found.get(23, b"")), "addresses": addresses(i
 
 
 @pytest.fixture(scope="module")
-def dual(whole: Site) -> Iterator[Site]:
+def dual(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with IPv6 added, and with workloads behind its routers."""
     site, before = whole, {}
     for (kind, name), more in CHANGED.items():
@@ -164,18 +164,18 @@ def dual(whole: Site) -> Iterator[Site]:
         site.settled()
 
 
-def router6(site: Site, router: str) -> str:
+def router6(site: RunningCluster, router: str) -> str:
     """Return the IPv6 address of a router's gateway port."""
     networks = site.nb("Logical_Router_Port", "networks", where=[f"name={router}_public"])
     found = networks[0]["networks"]
     return next(each.partition("/")[0] for each in found if ":" in each)
 
 
-def workload(site: Site, name: str) -> Workload:
+def workload(site: RunningCluster, name: str) -> Workload:
     return site.lab.node(WHERE[name]).workload(name)
 
 
-def address6(site: Site, name: str) -> str:
+def address6(site: RunningCluster, name: str) -> str:
     return own_address6(workload(site, name))
 
 
@@ -186,7 +186,7 @@ def reaches(place: Node | Workload, target: str, *, size: int | None = None) -> 
 
 
 @pytest.mark.ci
-def test_workloads_get_their_addresses_by_slaac(dual: Site) -> None:
+def test_workloads_get_their_addresses_by_slaac(dual: RunningCluster) -> None:
     for name in WHERE.keys() - {"vm66"}:
         (row,) = dual.nb("Logical_Switch_Port", "addresses", where=[f"name={name}"])
         known = row["addresses"] if isinstance(row["addresses"], list) else [row["addresses"]]
@@ -196,7 +196,7 @@ def test_workloads_get_their_addresses_by_slaac(dual: Site) -> None:
 
 
 @pytest.mark.ci
-def test_ping_of_a_router_from_an_unresolved_neighbor_can_be_traced(dual: Site) -> None:
+def test_ping_of_a_router_from_an_unresolved_neighbor_can_be_traced(dual: RunningCluster) -> None:
     """The router solicits the sender for its reply, which has a hop limit of 255."""
     assert dual.cli("wait").status == 0
     answer = dual.api.get("/v1/trace", query={"from": "2001:db8::dead", "to": RACK6}, timeout_s=60)
@@ -204,7 +204,7 @@ def test_ping_of_a_router_from_an_unresolved_neighbor_can_be_traced(dual: Site) 
 
 
 @pytest.mark.ci
-def test_routed_floating_and_snat_traffic_passes(dual: Site) -> None:
+def test_routed_floating_and_snat_traffic_passes(dual: RunningCluster) -> None:
     inside = address6(dual, "vm61")
     reaches(workload(dual, "vm61"), OUTSIDE6)
     reaches(dual.outside, inside)
@@ -221,7 +221,7 @@ def test_routed_floating_and_snat_traffic_passes(dual: Site) -> None:
     assert not seen.matching("fd00:63:")
 
 
-def test_deleting_a_floating_ip_that_was_pinged_does_not_crash_the_switch(dual: Site) -> None:
+def test_deleting_a_floating_ip_that_was_pinged_does_not_crash_the_switch(dual: RunningCluster) -> None:
     gateway = dual.lab.node(dual.active("r1"))
     switch, spec = gateway.daemon("vswitchd"), dual.api.get("/v1/objects/FloatingIP/floating6")["spec"]
 
@@ -241,7 +241,7 @@ def test_deleting_a_floating_ip_that_was_pinged_does_not_crash_the_switch(dual: 
     assert switch.is_alive
 
 
-def test_connectivity_check_covers_ipv6(dual: Site) -> None:
+def test_connectivity_check_covers_ipv6(dual: RunningCluster) -> None:
     inside = {name: address6(dual, name) for name in ("vm61", "vm62", "vm64", "vm65")}
     for words in ([], ["--tcp", "22"], ["--udp", "53"]):
         done = dual.cli("check", "connectivity", *inside, *words, "-o", "json")
@@ -257,14 +257,14 @@ def test_connectivity_check_covers_ipv6(dual: Site) -> None:
         assert done.status == 0, done
 
 
-def test_reply_from_another_address_does_not_count(dual: Site) -> None:
+def test_reply_from_another_address_does_not_count(dual: RunningCluster) -> None:
     """vm61 is not translated, so vm62, behind the same router, replies from its own address."""
     done = dual.cli("check", "connectivity", "vm61", "--to", FLOATING6)
     assert (done.status, "replies from its internal address" in done.out) == (Degraded.exit_status, True), done
 
 
 @pytest.mark.ci
-def test_dhcpv6_provides_addresses_and_dns_servers(dual: Site) -> None:
+def test_dhcpv6_provides_addresses_and_dns_servers(dual: RunningCluster) -> None:
     response = ask_dhcpv6(dual, "vm63", INFORMATION)
     assert (response["dns"], response["addresses"]) == (DNS6, [])
     given = dual.api.get("/v1/objects/Port/vm66")["addresses6"]
@@ -276,7 +276,7 @@ def test_dhcpv6_provides_addresses_and_dns_servers(dual: Site) -> None:
     reaches(workload(dual, "vm66"), address6(dual, "vm61"))
 
 
-def ask_dhcpv6(site: Site, name: str, message: int) -> dict[str, list[str]]:
+def ask_dhcpv6(site: RunningCluster, name: str, message: int) -> dict[str, list[str]]:
     """Return the response to a workload's DHCPv6 request (RFC 8415)."""
 
     def answer() -> str:
@@ -286,7 +286,7 @@ def ask_dhcpv6(site: Site, name: str, message: int) -> dict[str, list[str]]:
     return found
 
 
-def test_static_route_reaches_an_address_behind_a_workload(dual: Site) -> None:
+def test_static_route_reaches_an_address_behind_a_workload(dual: RunningCluster) -> None:
     place = workload(dual, "vm61")
     place.run(["ip", "-6", "address", "add", f"{BEHIND}/128", "dev", "lo"], timeout_s=10).checked()
     reaches(workload(dual, "vm62"), BEHIND)
@@ -294,7 +294,7 @@ def test_static_route_reaches_an_address_behind_a_workload(dual: Site) -> None:
 
 
 @pytest.mark.ci
-def test_load_balancer_reaches_workloads_over_ipv6(dual: Site) -> None:
+def test_load_balancer_reaches_workloads_over_ipv6(dual: RunningCluster) -> None:
     with contextlib.ExitStack() as stack:
         for name in ("vm61", "vm62"):
             started = workload(dual, name).popen(["python3", "-c", SERVER, name], start_new_session=True)
@@ -316,19 +316,19 @@ def test_load_balancer_reaches_workloads_over_ipv6(dual: Site) -> None:
             eventually_sync(lambda: served(dual.outside) in ({"vm61"}, {"vm62"}), within_s=20)
 
 
-def test_a_distributed_address_leaves_on_its_workloads_own_host(dual: Site) -> None:
+def test_a_distributed_address_leaves_on_its_workloads_own_host(dual: RunningCluster) -> None:
     mac = dual.api.get("/v1/objects/FloatingIP/own6")["assigned"]["mac"]
     with dual.capture("n2", "eth1", "icmp6") as seen:
         reaches(dual.outside, DISTRIBUTED6)
         eventually_sync(lambda: seen.matching(f"{mac} > ", f" {DISTRIBUTED6} > {OUTSIDE6}: .*echo reply"), within_s=10)
 
 
-def test_full_size_frames_pass_where_there_is_no_tunnel(dual: Site) -> None:
+def test_full_size_frames_pass_where_there_is_no_tunnel(dual: RunningCluster) -> None:
     reaches(workload(dual, "vm65"), OUTSIDE6, size=1500)
     reaches(dual.outside, address6(dual, "vm65"), size=1500)
 
 
-def test_oversized_packet_gets_packet_too_big(dual: Site) -> None:
+def test_oversized_packet_gets_packet_too_big(dual: RunningCluster) -> None:
     inside = address6(dual, "vm61")
     reaches(dual.outside, inside, size=1442)
     with dual.capture("outside", "eth0", "icmp6 and ip6[40]==2") as seen:
@@ -339,14 +339,14 @@ def test_oversized_packet_gets_packet_too_big(dual: Site) -> None:
 
 
 @pytest.fixture
-def restored(dual: Site) -> Iterator[Site]:
+def restored(dual: RunningCluster) -> Iterator[RunningCluster]:
     """The dual-stack cluster. r1 is moved back to its original gateway after the test."""
     original = dual.active("r1")
     yield dual
     eventually_sync(lambda: dual.cli("gateway", "move", "r1", "--to", original, "--wait").status == 0, within_s=40)
 
 
-async def test_each_address_is_announced_immediately_and_repeatedly(restored: Site) -> None:
+async def test_each_address_is_announced_immediately_and_repeatedly(restored: RunningCluster) -> None:
     site, addresses = restored, (router6(restored, "r1"), FLOATING6)
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
@@ -368,7 +368,7 @@ async def test_each_address_is_announced_immediately_and_repeatedly(restored: Si
     assert late == []
 
 
-def test_announcement_corrects_a_stale_neighbor_entry(restored: Site) -> None:
+def test_announcement_corrects_a_stale_neighbor_entry(restored: RunningCluster) -> None:
     """As after a change of the router's MAC address, the announcement alone must correct the upstream router."""
     site, wrong = restored, "0a:00:00:00:de:ad"
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
@@ -385,7 +385,7 @@ def test_announcement_corrects_a_stale_neighbor_entry(restored: Site) -> None:
     eventually_sync(lambda: mac in believed(), within_s=5)
 
 
-def test_a_mac_address_without_ipv4_is_announced_by_rarp(dual: Site) -> None:
+def test_a_mac_address_without_ipv4_is_announced_by_rarp(dual: RunningCluster) -> None:
     """Ovenbird's own routers always have IPv4, but a foreign router may not."""
     site, gateway = dual, dual.active("r1")
     words = f"""
@@ -406,11 +406,11 @@ def test_a_mac_address_without_ipv4_is_announced_by_rarp(dual: Site) -> None:
     assert seconds_of(seen.lines[REPEATED - 1]) - seconds_of(seen.lines[0]) < 10
 
 
-def nb_remotes(site: Site) -> list[str]:
+def nb_remotes(site: RunningCluster) -> list[str]:
     return [*command_options(site.lab.spec.cluster(), Database.NB), "--timeout=15"]
 
 
-def test_another_gateway_takes_over(dual: Site, breakable: Site) -> None:
+def test_another_gateway_takes_over(dual: RunningCluster, breakable: RunningCluster) -> None:
     site, inside = breakable, address6(dual, "vm61")
     active, standby = site.active("r1"), site.standby("r1")
     for place, target in ((workload(dual, "vm61"), OUTSIDE6), (site.outside, inside), (site.outside, FLOATING6)):
@@ -421,13 +421,15 @@ def test_another_gateway_takes_over(dual: Site, breakable: Site) -> None:
     eventually_sync(lambda: site.active("r1") == standby, within_s=20)
 
 
-def found_by(site: Site, gateway: str, physnet: str = "ext") -> dict[str, str]:
+def found_by(site: RunningCluster, gateway: str, physnet: str = "ext") -> dict[str, str]:
     """Return a gateway's next hop checks: "next hop of NETWORK" -> state."""
     findings = site.facts(gateway)["fitness"]["physnets"][physnet]
     return {what: one["state"] for what, one in findings.items() if what.startswith("next hop")}
 
 
-def test_a_gateway_that_does_not_reach_the_ipv6_next_hop_loses_its_routers(dual: Site, breakable: Site) -> None:
+def test_a_gateway_that_does_not_reach_the_ipv6_next_hop_loses_its_routers(
+    dual: RunningCluster, breakable: RunningCluster
+) -> None:
     site, checks = breakable, {f"next hop of {name}" for name in ("public", "tenant-uplink")}
     checks |= {f"{name} by IPv6" for name in checks}
     for gateway in GATEWAYS:

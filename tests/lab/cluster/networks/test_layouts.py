@@ -3,7 +3,7 @@
 from contextlib import ExitStack
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, OUTSIDE, Site, ping
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, OUTSIDE, RunningCluster, ping
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.lab.trunks import plug_trunk, unplug_trunk
 from tests.waiting import eventually_sync
@@ -32,7 +32,7 @@ ip -n tagged route add default via 192.168.2.1
 
 
 @pytest.mark.ci
-def test_workload_on_the_untagged_network_gets_its_router_by_dhcp_and_reaches_the_routers_there(site: Site):
+def test_workload_on_the_untagged_network_gets_its_router_by_dhcp_and_reaches_the_routers_there(site: RunningCluster):
     host = "n2"  # it also has the distributed floating IP
     with ExitStack() as cleanup:
         site.apply(LAN)
@@ -55,7 +55,7 @@ def test_workload_on_the_untagged_network_gets_its_router_by_dhcp_and_reaches_th
         assert site.status()["verdict"] == "healthy"
 
 
-def test_port_in_a_trunk_follows_the_guest_of_its_parent(site: Site):
+def test_port_in_a_trunk_follows_the_guest_of_its_parent(site: RunningCluster):
     node = site.lab.node("n1")
 
     def shown():

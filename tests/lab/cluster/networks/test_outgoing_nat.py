@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from tests.lab.cluster.site import DECLARED, OUTSIDE, R1, Site
+from tests.lab.cluster.site import DECLARED, OUTSIDE, R1, RunningCluster
 from tests.waiting import eventually_sync
 
 pytestmark = pytest.mark.lab
@@ -25,7 +25,7 @@ CLIENT = f"import socket; print(socket.create_connection(('{OUTSIDE}', 9100), ti
 
 
 @pytest.mark.ci
-def test_networks_and_ports_use_their_chosen_snat_address(site: Site) -> None:
+def test_networks_and_ports_use_their_chosen_snat_address(site: RunningCluster) -> None:
     def seen_as(name: str, node: str) -> str:
         return site.lab.node(node).workload(name).run(["python3", "-c", CLIENT], timeout_s=10).stdout.strip()
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import DUAL_PUBLIC, Site, ping
+from tests.lab.cluster.site import DUAL_PUBLIC, RunningCluster, ping
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.lab.connections import Streams
 from tests.lab.differential.wire import entered
@@ -45,7 +45,7 @@ OBJECTS = {
 
 
 @pytest.fixture(scope="module")
-def far(whole: Site) -> Iterator[Path]:
+def far(whole: RunningCluster) -> Iterator[Path]:
     """The namespace of a peer behind a narrow path."""
     before = whole.api.get("/v1/objects/ExternalNetwork/public")["spec"]
     documents = (f"{{kind: {kind}, name: {name}, spec: {{{spec}}}}}" for (kind, name), spec in OBJECTS.items())
@@ -65,7 +65,7 @@ def far(whole: Site) -> Iterator[Path]:
         whole.settled()
 
 
-def stalled(site: Site, far: Path, *, is_inbound: bool) -> set[str]:
+def stalled(site: RunningCluster, far: Path, *, is_inbound: bool) -> set[str]:
     """Return the connections on which a workload's large segments do not arrive."""
     host = site.lab.node("n1")
     with Streams() as streams:
@@ -84,12 +84,12 @@ def stalled(site: Site, far: Path, *, is_inbound: bool) -> set[str]:
         return set(streams.silent(within_s=6, padding=5000))
 
 
-def findings(site: Site) -> set[str]:
+def findings(site: RunningCluster) -> set[str]:
     return {each["rule"] for each in site.api.get("/v1/check")["findings"]}
 
 
 @pytest.mark.parametrize("is_inbound", [True, False], ids=["inbound", "outbound"])
-def test_workload_learns_the_mtu_of_a_narrow_path(site: Site, far: Path, is_inbound: bool) -> None:
+def test_workload_learns_the_mtu_of_a_narrow_path(site: RunningCluster, far: Path, is_inbound: bool) -> None:
     expected = {"stateless IPv4", "stateless IPv6"}
     is_userspace = site.facts("n1")["datapath"] == "netdev"
     if is_userspace and is_inbound:
@@ -99,7 +99,7 @@ def test_workload_learns_the_mtu_of_a_narrow_path(site: Site, far: Path, is_inbo
     assert ("datapath.path_mtu" in findings(site)) == is_userspace
 
 
-def uninformed(site: Site, far: Path, mtu: int) -> set[str]:
+def uninformed(site: RunningCluster, far: Path, mtu: int) -> set[str]:
     """Return the addresses whose clients do not learn an MTU from the ICMP errors of OVN's router."""
     shell(site.outside, "ip -n narrow route flush cache; ip -n narrow -6 route flush cache")
     with contextlib.ExitStack() as stack:
@@ -125,11 +125,13 @@ def uninformed(site: Site, far: Path, mtu: int) -> set[str]:
         return found
 
 
-def test_peer_learns_the_mtu_of_the_tunnels(site: Site, far: Path) -> None:
+def test_peer_learns_the_mtu_of_the_tunnels(site: RunningCluster, far: Path) -> None:
     assert uninformed(site, far, 1442) == set()
 
 
-def test_peer_learns_the_mtu_of_a_network_only_if_the_external_network_has_it_too(site: Site, far: Path) -> None:
+def test_peer_learns_the_mtu_of_a_network_only_if_the_external_network_has_it_too(
+    site: RunningCluster, far: Path
+) -> None:
     def apply(text: str) -> str:
         done = site.cli("apply", "--wait", "-f", "-", given=text)
         assert done.status == 0, done
@@ -146,7 +148,7 @@ def test_peer_learns_the_mtu_of_a_network_only_if_the_external_network_has_it_to
         apply(f"{DUAL_PUBLIC}\n---\n{network % OBJECTS['Network', 'narrow']}")
 
 
-def test_error_that_returns_through_another_gateway_of_an_active_active_router(site: Site, far: Path) -> None:
+def test_error_that_returns_through_another_gateway_of_an_active_active_router(site: RunningCluster, far: Path) -> None:
     """The load balancer makes each gateway router track connections, of which one may see only the replies."""
     targets = f"[{{port: {SERVICE}, targets: [{{port: spread}}]}}]"
     objects = {

@@ -12,7 +12,7 @@ from tests.lab.cluster.site import (
     OUTSIDE_VLAN,
     R1,
     VLAN,
-    Site,
+    RunningCluster,
     ping,
     ping_output,
 )
@@ -25,7 +25,7 @@ WORKLOAD_MTU = 1442
 
 
 @pytest.mark.ci
-def test_chassis_with_an_uplink_have_the_mapping_and_the_patch_pair(site: Site) -> None:
+def test_chassis_with_an_uplink_have_the_mapping_and_the_patch_pair(site: RunningCluster) -> None:
     mappings = {
         row["name"]: row["other_config"].get("ovn-bridge-mappings", "")
         for row in site.sb("Chassis", "name", "other_config")
@@ -48,7 +48,7 @@ def test_chassis_with_an_uplink_have_the_mapping_and_the_patch_pair(site: Site) 
         assert bridges == {"br-int", "br-ext"}
 
 
-def test_deleted_patch_port_of_the_active_gateway_is_restored(breakable: Site) -> None:
+def test_deleted_patch_port_of_the_active_gateway_is_restored(breakable: RunningCluster) -> None:
     site = breakable
     gateway = site.lab.node(site.active("r1"))
     eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
@@ -62,7 +62,7 @@ def test_deleted_patch_port_of_the_active_gateway_is_restored(breakable: Site) -
 
 
 @pytest.mark.ci
-def test_frames_of_a_vlan_network_are_tagged_on_the_wire_and_others_are_not(site: Site) -> None:
+def test_frames_of_a_vlan_network_are_tagged_on_the_wire_and_others_are_not(site: RunningCluster) -> None:
     with site.capture("outside", "eth0", "icmp or (vlan and icmp)") as seen:
         eventually_sync(lambda: ping(site.workload("vm4"), OUTSIDE_VLAN), within_s=10)
         eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
@@ -72,7 +72,7 @@ def test_frames_of_a_vlan_network_are_tagged_on_the_wire_and_others_are_not(site
     assert not any("vlan" in line for line in seen.matching(OUTSIDE))
 
 
-def test_dhcp_advertises_an_mtu_that_works_on_every_path(site: Site) -> None:
+def test_dhcp_advertises_an_mtu_that_works_on_every_path(site: RunningCluster) -> None:
     for vm in HOME:
         assert site.workload(vm).run(["cat", "/sys/class/net/eth0/mtu"]).stdout.strip() == str(WORKLOAD_MTU)
     paths = {
@@ -90,7 +90,7 @@ def test_dhcp_advertises_an_mtu_that_works_on_every_path(site: Site) -> None:
     assert "message too long" in output.lower()
 
 
-def test_oversized_inbound_packet_gets_fragmentation_needed(site: Site) -> None:
+def test_oversized_inbound_packet_gets_fragmentation_needed(site: RunningCluster) -> None:
     router = {FLOATING: R1, DISTRIBUTED: DISTRIBUTED}
     for address, answers in router.items():
         site.outside.run(["ip", "route", "flush", "cache"])
@@ -106,7 +106,7 @@ def test_oversized_inbound_packet_gets_fragmentation_needed(site: Site) -> None:
         site.outside.run(["ip", "route", "flush", "cache"])
 
 
-def test_mtu_check_is_exact_on_a_vlan(site: Site) -> None:
+def test_mtu_check_is_exact_on_a_vlan(site: RunningCluster) -> None:
     """ovn-northd allows 4 bytes more where a localnet port has a `tag_request`, but the check sees no tag."""
     address = "10.101.0.50"
     site.apply(f"kind: FloatingIP\nname: tagged\nspec: {{network: tenant-uplink, port: vm4, address: {address}}}")

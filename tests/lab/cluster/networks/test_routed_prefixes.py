@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTSIDE, OUTSIDE6, OUTSIDE_VLAN, Site, own_address6
+from tests.lab.cluster.site import DECLARED, DUAL_PUBLIC, OUTSIDE, OUTSIDE6, OUTSIDE_VLAN, RunningCluster, own_address6
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.node import Workload
@@ -45,12 +45,12 @@ print(socket.create_connection((sys.argv[2], 9167), timeout=0.5, source_address=
 """
 
 
-def hop(site: Site, name: str) -> Workload:
+def hop(site: RunningCluster, name: str) -> Workload:
     return site.lab.node(PLACES[name]).workload(name)
 
 
 @pytest.fixture(scope="module")
-def vpn(whole: Site) -> Iterator[Site]:
+def vpn(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with two workloads that have addresses of the routed prefixes, and a server outside."""
     whole.apply(f"{DUAL_PUBLIC}---\n{OBJECTS}")
     with whole.outside.popen(["python3", "-c", SERVER], stdout=subprocess.PIPE, text=True) as server:
@@ -75,7 +75,7 @@ def vpn(whole: Site) -> Iterator[Site]:
             whole.apply(DECLARED)
 
 
-def declare(site: Site, mode: str, *externals: dict[str, Any]) -> set[str]:
+def declare(site: RunningCluster, mode: str, *externals: dict[str, Any]) -> set[str]:
     """Declare the router with its routes, and return its addresses."""
     routes = [
         {"to": "10.67.0.0/24", "via": HOPS["vpn1"], "snat": True},
@@ -92,7 +92,7 @@ def declare(site: Site, mode: str, *externals: dict[str, Any]) -> set[str]:
     return {shown["address"], *shown.get("others", ())}
 
 
-def seen_as(site: Site, port: str, source: str, target: str = OUTSIDE) -> str:
+def seen_as(site: RunningCluster, port: str, source: str, target: str = OUTSIDE) -> str:
     """Return the source address that the server sees."""
     argv = ["python3", "-S", "-c", CLIENT, source, target]
     return eventually_sync(lambda: hop(site, port).run(argv, timeout_s=10).stdout, within_s=20).strip()
@@ -100,7 +100,7 @@ def seen_as(site: Site, port: str, source: str, target: str = OUTSIDE) -> str:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("mode", ["active-standby", "shared", "gateway-router", "active-active"])
-def test_routed_prefixes_reach_the_external_network(vpn: Site, mode: str) -> None:
+def test_routed_prefixes_reach_the_external_network(vpn: RunningCluster, mode: str) -> None:
     addresses = declare(vpn, mode, EXTERNAL)
     assert seen_as(vpn, "vpn1", SINGLE) in addresses
     assert seen_as(vpn, "vpn1", SINGLE6, OUTSIDE6).startswith("2001:db8::")
@@ -109,7 +109,7 @@ def test_routed_prefixes_reach_the_external_network(vpn: Site, mode: str) -> Non
     assert seen_as(vpn, "vpn2", PLAIN) == PLAIN
 
 
-def test_prefix_uses_the_address_of_the_next_hops_network_on_each_gateway_port(vpn: Site) -> None:
+def test_prefix_uses_the_address_of_the_next_hops_network_on_each_gateway_port(vpn: RunningCluster) -> None:
     chosen = {**EXTERNAL, "outgoing": [{"address": CHOSEN, "networks": ["vpn"]}]}
     declare(vpn, "active-standby", chosen, {"network": "tenant-uplink", "address": ON_VLAN})
     assert seen_as(vpn, "vpn1", SINGLE) == CHOSEN
@@ -117,7 +117,7 @@ def test_prefix_uses_the_address_of_the_next_hops_network_on_each_gateway_port(v
     assert seen_as(vpn, "vpn1", SINGLE6, OUTSIDE6) == OWN6
 
 
-def test_check_reports_an_untranslated_prefix(vpn: Site) -> None:
+def test_check_reports_an_untranslated_prefix(vpn: RunningCluster) -> None:
     spec = {"external": EXTERNAL, "routes": [{"to": "10.67.0.0/24", "via": HOPS["vpn1"]}]}
     vpn.apply(json.dumps({"kind": "Router", "name": "vpn", "spec": spec}))
     found = vpn.api.get("/v1/check")["findings"]

@@ -15,7 +15,7 @@ from tests.lab.cluster.site import (
     R1,
     ROUTERS,
     SPACING_MS,
-    Site,
+    RunningCluster,
     ping,
 )
 from tests.waiting import eventually_sync
@@ -30,7 +30,7 @@ TIMERS, NORMAL = ("min-rx", "min-tx", "mult"), Timers.NORMAL.bfd
 TUNNELS_WITH_BFD = {frozenset(GATEWAYS)} | {frozenset((gateway, host)) for gateway in GATEWAYS for host in COMPUTES}
 
 
-def groups(site: Site) -> dict[str, list[tuple[str, int]]]:
+def groups(site: RunningCluster) -> dict[str, list[tuple[str, int]]]:
     """Return the chassis and priorities of every router's HA chassis group, by descending priority."""
     members = {
         row["_uuid"]: (row["chassis_name"], row["priority"])
@@ -43,7 +43,7 @@ def groups(site: Site) -> dict[str, list[tuple[str, int]]]:
     return found
 
 
-def bindings(site: Site) -> dict[str, str]:
+def bindings(site: RunningCluster) -> dict[str, str]:
     """Return the chassis that each router's gateway port is bound to in SB."""
     chassis = {row["_uuid"]: row["name"] for row in site.sb("Chassis", "_uuid", "name")}
     ports = site.sb("Port_Binding", "logical_port", "chassis", where=["type=chassisredirect"])
@@ -55,13 +55,13 @@ def bindings(site: Site) -> dict[str, str]:
 
 
 @pytest.mark.ci
-def test_gateway_port_is_bound_to_its_highest_priority_chassis(site: Site) -> None:
+def test_gateway_port_is_bound_to_its_highest_priority_chassis(site: RunningCluster) -> None:
     found = groups(site)
     assert bindings(site) == {name: found[name][0][0] for name in ROUTERS}
 
 
 @pytest.mark.ci
-def test_routers_are_spread_over_all_eligible_gateways_and_no_other_host(site: Site) -> None:
+def test_routers_are_spread_over_all_eligible_gateways_and_no_other_host(site: RunningCluster) -> None:
     found = groups(site)
     assert all({chassis for chassis, _ in found[name]} == set(GATEWAYS) for name in ROUTERS)
     for members in found.values():
@@ -71,7 +71,7 @@ def test_routers_are_spread_over_all_eligible_gateways_and_no_other_host(site: S
     assert max(leaders[name] for name in GATEWAYS) - min(leaders[name] for name in GATEWAYS) <= 1
 
 
-def test_new_routers_get_all_gateways_and_balance_the_load(site: Site) -> None:
+def test_new_routers_get_all_gateways_and_balance_the_load(site: RunningCluster) -> None:
     text = "".join(f"---\nkind: Router\nname: extra{i}\nspec: {{external: {{network: public}}}}\n" for i in (1, 2, 3))
     site.apply(text)
     try:
@@ -86,7 +86,7 @@ def test_new_routers_get_all_gateways_and_balance_the_load(site: Site) -> None:
 
 
 @pytest.mark.ci
-def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: Site) -> None:
+def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: RunningCluster) -> None:
     def sessions() -> bool:
         states, (options,) = {}, site.nb("NB_Global", "options")
         timers = {f"bfd-{key}": options["options"][f"bfd-{key}"] for key in TIMERS}
@@ -106,7 +106,7 @@ def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: Site) 
 
 
 @pytest.mark.ci
-def test_snat_hides_the_workloads_address(site: Site) -> None:
+def test_snat_hides_the_workloads_address(site: RunningCluster) -> None:
     with site.capture("outside", "eth0", "icmp") as seen:
         eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=5)
         eventually_sync(lambda: seen.matching("echo reply"), within_s=5)
@@ -115,7 +115,7 @@ def test_snat_hides_the_workloads_address(site: Site) -> None:
 
 
 @pytest.mark.ci
-def test_a_floating_ip_translates_both_ways(site: Site) -> None:
+def test_a_floating_ip_translates_both_ways(site: RunningCluster) -> None:
     for address, vm in ((FLOATING, "vm2"), (DISTRIBUTED, "vm3")):
         inside = site.lab.node("n2").workload(vm)
         with site.capture("outside", "eth0", "icmp") as seen:
@@ -131,7 +131,7 @@ def test_a_floating_ip_translates_both_ways(site: Site) -> None:
 
 
 @pytest.mark.ci
-def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: Site) -> None:
+def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: RunningCluster) -> None:
     assigned = site.api.get("/v1/objects/FloatingIP/on-host")["assigned"]
     with site.capture("n2", "eth1", "icmp", "and", "host", DISTRIBUTED) as seen:
         eventually_sync(lambda: ping(site.outside, DISTRIBUTED), within_s=5)
@@ -140,7 +140,7 @@ def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: Site) 
     assert site.fdb(assigned["mac"]) == "x-n2"
 
 
-def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway(breakable: Site) -> None:
+def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway(breakable: RunningCluster) -> None:
     site = breakable
     streams = [
         Stream(name="east-west", node="n1", workload="vm1", target=ADDRESS["vm2"]),

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import FEW_HOSTS, FULL, Site
+from tests.lab.cluster.site import FEW_HOSTS, FULL, RunningCluster
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Exit, Partition
@@ -15,17 +15,17 @@ from ovenbird_lab.lab.wiring import in_network_of, underlay_ports
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
-def reasons(site: Site) -> dict[tuple[str, str], str]:
+def reasons(site: RunningCluster) -> dict[tuple[str, str], str]:
     found = site.status()["reasons"]
     return {(one["rule"], one["subject"]): one["message"] for one in found if one["rule"].startswith("tunnel.")}
 
 
-def why_vm1_misses_vm3(site: Site) -> dict[str, Any]:
+def why_vm1_misses_vm3(site: RunningCluster) -> dict[str, Any]:
     (ping,) = site.api.post("/v1/connectivity", {"ports": ["vm1"], "to": "vm3"}, timeout_s=120)["pings"]
     return {"state": ping["state"], **(ping["why"] or {})}
 
 
-def all_answer(site: Site) -> bool:
+def all_answer(site: RunningCluster) -> bool:
     return all(site.facts(host).get("tunnels", {}).get("answers") for host in ("n1", "n2"))
 
 
@@ -38,7 +38,9 @@ def mtu_1400(place: Process, interface: str) -> Iterator[None]:
         in_network_of(place, ["ip", "link", "set", interface, "mtu", "1500"]).checked(subject=interface)
 
 
-def test_geneve_dropped_in_one_direction_is_a_fault_between_hosts_that_share_a_network(breakable: Site) -> None:
+def test_geneve_dropped_in_one_direction_is_a_fault_between_hosts_that_share_a_network(
+    breakable: RunningCluster,
+) -> None:
     site = breakable
     if not FEW_HOSTS:  # g3 has no router, so it shares nothing with n1
         Partition(lab=site.lab, nodes=("n1",), peers=("g3",), plane="data").inject()
@@ -56,7 +58,7 @@ def test_geneve_dropped_in_one_direction_is_a_fault_between_hosts_that_share_a_n
     eventually_sync(lambda: site.status()["verdict"] == "healthy", within_s=10, every_s=0.5)
 
 
-def test_a_switch_port_with_a_small_mtu_is_reported_once_as_a_fault_of_its_host(breakable: Site) -> None:
+def test_a_switch_port_with_a_small_mtu_is_reported_once_as_a_fault_of_its_host(breakable: RunningCluster) -> None:
     site = breakable
     with mtu_1400(site.lab.fabric.require_init(), underlay_ports("n2")[0]):
         eventually_sync(lambda: list(reasons(site)) == [("tunnel.mtu", "n2")], within_s=30, every_s=0.5)
@@ -65,7 +67,7 @@ def test_a_switch_port_with_a_small_mtu_is_reported_once_as_a_fault_of_its_host(
         assert (why["state"], why["rule"], "1400" in why["message"]) == ("small", "tunnel_mtu", True)
 
 
-def test_an_underlay_interface_with_a_small_mtu_is_named(breakable: Site) -> None:
+def test_an_underlay_interface_with_a_small_mtu_is_named(breakable: RunningCluster) -> None:
     site = breakable
     with mtu_1400(site.lab.node("n1").require_init(), "eth0"):
         message = eventually_sync(lambda: reasons(site).get(("tunnel.nic_mtu", "n1")), within_s=30, every_s=0.2)

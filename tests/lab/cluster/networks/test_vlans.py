@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping, ping_output
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, RunningCluster, ping, ping_output
 from tests.lab.guest_events import shell
 from tests.waiting import eventually_sync
 
@@ -37,7 +37,7 @@ DECLARED = [
 
 
 @pytest.fixture(scope="module")
-def racks(whole: Site) -> Iterator[Site]:
+def racks(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with the example's networks and workloads."""
     declared = EXAMPLE.read_text()
     whole.apply(declared.replace("redirect: bridged", "redirect: bridged, failback_delay_s: 5"))
@@ -53,12 +53,12 @@ def racks(whole: Site) -> Iterator[Site]:
         whole.settled()
 
 
-def vm(site: Site, port: str) -> Workload:
+def vm(site: RunningCluster, port: str) -> Workload:
     return site.lab.node(PLACES[port]).workload(port)
 
 
 @pytest.mark.ci
-def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
+def test_the_first_vlan_network_works_when_apply_returns(whole: RunningCluster) -> None:
     """Runs before `racks` declares the others."""
     network = "{kind: Network, name: first, spec: {cidr: 192.168.20.0/24%s}}"
     places = {"first1": "n1", "first2": "n2"}
@@ -83,7 +83,7 @@ def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
 
 
 @pytest.mark.ci
-def test_full_size_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
+def test_full_size_frames_pass_everywhere_without_a_tunnel(racks: RunningCluster) -> None:
     web1 = vm(racks, "rack-web1")
     paths = {"same network": WEB2, "other network": DB1, "outside": OUTSIDE}
     for target in paths.values():
@@ -98,7 +98,7 @@ def test_full_size_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
     assert tunnelled.lines == []
 
 
-def test_routed_traffic_between_hosts_uses_the_chassis_mac(racks: Site) -> None:
+def test_routed_traffic_between_hosts_uses_the_chassis_mac(racks: RunningCluster) -> None:
     web1 = vm(racks, "rack-web1")
     eventually_sync(lambda: ping(web1, DB1) and ping(web1, WEB2), within_s=30)  # the switches learn from the replies
     with (
@@ -117,7 +117,7 @@ def test_routed_traffic_between_hosts_uses_the_chassis_mac(racks: Site) -> None:
     assert not flooded.matching(WEB2, "echo request"), "the switches know where the workload is"
 
 
-def test_outbound_traffic_reaches_the_active_gateway_over_the_external_network(racks: Site) -> None:
+def test_outbound_traffic_reaches_the_active_gateway_over_the_external_network(racks: RunningCluster) -> None:
     web2 = vm(racks, "rack-web2")
     eventually_sync(lambda: ping(web2, OUTSIDE), within_s=30)
     gateway = racks.active("rack")
@@ -135,7 +135,7 @@ def test_outbound_traffic_reaches_the_active_gateway_over_the_external_network(r
     assert chassis_mac(gateway, "ext_vlans") in back
 
 
-def test_another_gateway_takes_over(racks: Site, breakable: Site) -> None:
+def test_another_gateway_takes_over(racks: RunningCluster, breakable: RunningCluster) -> None:
     web2 = vm(racks, "rack-web2")
     eventually_sync(lambda: ping(web2, OUTSIDE), within_s=30)
     gateway = racks.active("rack")
@@ -146,7 +146,9 @@ def test_another_gateway_takes_over(racks: Site, breakable: Site) -> None:
     eventually_sync(lambda: ping(racks.outside, FLOATING, size=FULL_MTU), within_s=20)
 
 
-def test_outbound_traffic_resumes_after_a_restart_of_ovn_controller(racks: Site, breakable: Site) -> None:
+def test_outbound_traffic_resumes_after_a_restart_of_ovn_controller(
+    racks: RunningCluster, breakable: RunningCluster
+) -> None:
     def flows() -> str:
         return shell(racks.lab.node("n1"), "ovs-ofctl dump-flows br-int table=0")
 
@@ -158,7 +160,7 @@ def test_outbound_traffic_resumes_after_a_restart_of_ovn_controller(racks: Site,
     eventually_sync(lambda: ping(web1, OUTSIDE), within_s=5)
 
 
-def downgrade(site: Site, node: str) -> Kill:
+def downgrade(site: RunningCluster, node: str) -> Kill:
     """Stop a host's agent and leave its switch as earlier versions did, with both names mapped to br-ext."""
     agent = Kill(lab=site.lab, node=node, daemon="agent")
     agent.inject()
@@ -169,11 +171,11 @@ def downgrade(site: Site, node: str) -> Kill:
     return agent
 
 
-def bridge_of(site: Site, node: str, network: str) -> str:
+def bridge_of(site: RunningCluster, node: str, network: str) -> str:
     return site.lab.node(node).run(["ovs-vsctl", "port-to-br", f"patch-{network}_localnet-to-br-int"]).stdout.strip()
 
 
-def is_upgraded(site: Site, node: str) -> bool:
+def is_upgraded(site: RunningCluster, node: str) -> bool:
     (chassis,) = site.sb("Chassis", "other_config", where=[f"name={node}"])
     bridges = bridge_of(site, node, "rack-web"), bridge_of(site, node, "public")
     mappings = chassis["other_config"]["ovn-bridge-mappings"]
@@ -204,7 +206,9 @@ def uninterrupted(source: Workload, *targets: str) -> Iterator[None]:
         assert len(lost := set(range(1, max(answered))) - answered) <= 1, sorted(lost)
 
 
-def test_hosts_that_map_a_bridge_twice_are_upgraded_one_by_one_under_traffic(racks: Site, breakable: Site) -> None:
+def test_hosts_that_map_a_bridge_twice_are_upgraded_one_by_one_under_traffic(
+    racks: RunningCluster, breakable: RunningCluster
+) -> None:
     agents = {node: downgrade(racks, node) for node in ("n1", racks.active("rack"))}
 
     def patches() -> list[object]:
@@ -219,7 +223,9 @@ def test_hosts_that_map_a_bridge_twice_are_upgraded_one_by_one_under_traffic(rac
     assert patches() == before, "br-int and its flows stay as they are"
 
 
-def test_a_host_that_is_upgraded_without_the_central_hosts_keeps_forwarding(racks: Site, breakable: Site) -> None:
+def test_a_host_that_is_upgraded_without_the_central_hosts_keeps_forwarding(
+    racks: RunningCluster, breakable: RunningCluster
+) -> None:
     agent = downgrade(racks, "n1")
     apart = Partition(lab=racks.lab, nodes=("n1",), peers=CENTRALS)
     with uninterrupted(vm(racks, "rack-web1"), WEB2, DB1):
@@ -232,7 +238,7 @@ def test_a_host_that_is_upgraded_without_the_central_hosts_keeps_forwarding(rack
         eventually_sync(lambda: is_upgraded(racks, "n1"), within_s=40, every_s=0.3)
 
 
-def test_a_host_that_boots_into_the_new_version_has_its_vlans(racks: Site, breakable: Site) -> None:
+def test_a_host_that_boots_into_the_new_version_has_its_vlans(racks: RunningCluster, breakable: RunningCluster) -> None:
     downgrade(racks, "n1")
     racks.lab.power_off("n1")
     racks.lab.power_on("n1")
@@ -241,7 +247,7 @@ def test_a_host_that_boots_into_the_new_version_has_its_vlans(racks: Site, break
     eventually_sync(lambda: ping(vm(racks, "rack-web1"), OUTSIDE), within_s=20)
 
 
-def test_attaching_to_an_unsuitable_host_is_refused(racks: Site) -> None:
+def test_attaching_to_an_unsuitable_host_is_refused(racks: RunningCluster) -> None:
     racks.api.delete("/v1/attachments/rack-web2")
     refused, at_gateway = (racks.cli("port", "attach", "rack-web2", "--node", node) for node in ("g3", "g1"))
     again = racks.cli("port", "attach", "rack-web2", "--node", PLACES["rack-web2"], "--wait")
@@ -253,7 +259,7 @@ def test_attaching_to_an_unsuitable_host_is_refused(racks: Site) -> None:
     assert again.status == 0, again.err
 
 
-def test_oversized_packet_is_rejected(racks: Site) -> None:
+def test_oversized_packet_is_rejected(racks: RunningCluster) -> None:
     web1 = vm(racks, "rack-web1")
     eventually_sync(lambda: ping(web1, OUTSIDE), within_s=30)
     status, output = ping_output(web1, OUTSIDE, size=FULL_MTU + 1)
@@ -262,7 +268,7 @@ def test_oversized_packet_is_rejected(racks: Site) -> None:
 
 
 @contextlib.contextmanager
-def physical_machine(site: Site) -> Iterator[Workload]:
+def physical_machine(site: RunningCluster) -> Iterator[Workload]:
     """Yield a machine outside OVN on the VLAN of rack-web, whose default gateway is the router."""
     script = """
         ip netns add machine
@@ -280,7 +286,7 @@ def physical_machine(site: Site) -> Iterator[Workload]:
         shell(site.outside, "ovs-vsctl del-port machine; ip link del machine; ip netns del machine")
 
 
-def test_load_balancer_makes_no_further_host_answer_arp(racks: Site) -> None:
+def test_load_balancer_makes_no_further_host_answer_arp(racks: RunningCluster) -> None:
     """It is refused with the releases in which it would."""
     listener = "ports: [{port: 80, targets: [{port: rack-web2}]}]"
     balancer = f"{{kind: LoadBalancer, name: inner, spec: {{network: rack-web, {listener}}}}}"
@@ -296,7 +302,9 @@ def test_load_balancer_makes_no_further_host_answer_arp(racks: Site) -> None:
         assert "Received 3 response" in replies, replies
 
 
-def test_one_host_routes_for_a_physical_machine_and_another_takes_over(racks: Site, breakable: Site) -> None:
+def test_one_host_routes_for_a_physical_machine_and_another_takes_over(
+    racks: RunningCluster, breakable: RunningCluster
+) -> None:
     def each_arrives_once() -> bool:
         for target in (DB1, OUTSIDE, "192.168.21.1"):
             output = machine.run(["ping", "-n", "-c3", "-i0.2", "-W1", target]).stdout
@@ -310,7 +318,7 @@ def test_one_host_routes_for_a_physical_machine_and_another_takes_over(racks: Si
         eventually_sync(each_arrives_once, within_s=20)
 
 
-def test_status_names_the_host_to_which_a_vlan_is_not_trunked(racks: Site, breakable: Site) -> None:
+def test_status_names_the_host_to_which_a_vlan_is_not_trunked(racks: RunningCluster, breakable: RunningCluster) -> None:
     def reasons() -> list[str]:
         return [each["message"] for each in racks.status()["reasons"] if each["rule"] == "host.vlan_missing"]
 

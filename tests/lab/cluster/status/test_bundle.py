@@ -4,13 +4,13 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, CHASSIS, FULL, Site
+from tests.lab.cluster.site import CENTRALS, CHASSIS, FULL, RunningCluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 
 
 @pytest.mark.ci
-def test_bundle_has_the_logs_of_every_host(site: Site, tmp_path: Path) -> None:
+def test_bundle_has_the_logs_of_every_host(site: RunningCluster, tmp_path: Path) -> None:
     node = site.lab.node("c1")
     node.run(["ovenbird", "bundle", "/run/bundle.tar.gz"], timeout_s=100).checked(subject="bundle")
     with tarfile.open(node.path("/run/bundle.tar.gz")) as archive:

@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from tests.lab.cluster.site import FULL, SPACING_MS, VLAN, Site, ping
+from tests.lab.cluster.site import FULL, SPACING_MS, VLAN, RunningCluster, ping
 from tests.lab.cluster.status.check_support import nbctl
 from tests.lab.guest_events import shell
 from tests.waiting import eventually_sync
@@ -53,13 +53,13 @@ AS_GROUP = f"""
 
 
 @pytest.mark.ci
-def test_intact_cluster_has_no_findings(site: Site) -> None:
+def test_intact_cluster_has_no_findings(site: RunningCluster) -> None:
     done = site.cli("check", "-o", "json")
     assert (done.status, done.json["findings"], done.json["unknown"]) == (0, [], [])
     assert "no problems found" in site.cli("check").out
 
 
-def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> None:
+def test_gateways_report_the_mac_address_of_the_upstream_router(site: RunningCluster) -> None:
     """The check uses it to decide whether the gateways share a layer 2 network."""
     networks = {"public": "br-trunk", "tenant-uplink": f"vlan{VLAN}"}
     addresses = {
@@ -75,16 +75,16 @@ def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> N
     eventually_sync(are_reported, within_s=15)
 
 
-def sbctl(site: Site, *words: str) -> None:
+def sbctl(site: RunningCluster, *words: str) -> None:
     argv = ["ovenbird", "db", "exec", "ovn-sbctl", "--timeout=10", *words]
     site.central().run(argv, timeout_s=15).checked(subject="ovn-sbctl")
 
 
-def found(site: Site) -> dict[tuple[str, str], dict[str, str]]:
+def found(site: RunningCluster) -> dict[tuple[str, str], dict[str, str]]:
     return {(one["rule"], one["subject"]): one for one in site.cli("check", "-o", "json").json["findings"]}
 
 
-def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
+def test_unsafe_foreign_rows_are_reported_with_the_reason(site: RunningCluster) -> None:
     sbctl(site, "chassis-add", "far", "vxlan", "192.0.2.77")
     try:
         nbctl(site, FOREIGN)
@@ -113,7 +113,7 @@ def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
     eventually_sync(lambda: site.cli("check").status == 0, within_s=10)
 
 
-def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site: Site) -> None:
+def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site: RunningCluster) -> None:
     first, second = site.active("r1"), site.standby("r1")
     nbctl(site, TWO_FORMS.format(first=first, second=second))
     try:
@@ -140,14 +140,14 @@ def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site:
         nbctl(site, f"--if-exists destroy HA_Chassis_Group {ELDER}")
 
 
-def in_group(site: Site, port: str) -> bool:
+def in_group(site: RunningCluster, port: str) -> bool:
     """Return whether the port uses the HA chassis group in SB."""
     groups = {row["_uuid"]: row["name"] for row in site.sb("HA_Chassis_Group", "_uuid", "name")}
     ports = site.sb("Port_Binding", "ha_chassis_group", where=[f"logical_port={port}"])
     return [groups.get(row["ha_chassis_group"]) for row in ports] == [ELDER]
 
 
-def test_gateway_chassis_added_to_our_router_port_is_removed(site: Site) -> None:
+def test_gateway_chassis_added_to_our_router_port_is_removed(site: RunningCluster) -> None:
     active, standby = site.active("r1"), site.standby("r1")
     nbctl(site, f"lrp-set-gateway-chassis r1_public {standby} 99")
     eventually_sync(
@@ -163,7 +163,7 @@ def test_gateway_chassis_added_to_our_router_port_is_removed(site: Site) -> None
 OURS = ["name=r1_public"]
 
 
-def test_our_router_ports_use_only_ha_chassis_groups(site: Site) -> None:
+def test_our_router_ports_use_only_ha_chassis_groups(site: RunningCluster) -> None:
     ports = site.nb("Logical_Router_Port", "name", "gateway_chassis", "ha_chassis_group", "options")
     with_group = [row for row in ports if row["ha_chassis_group"]]
     assert len(with_group) >= 4
@@ -178,7 +178,9 @@ def test_our_router_ports_use_only_ha_chassis_groups(site: Site) -> None:
         ("g3", 3, "g3 has no uplink to the external network"),
     ],
 )
-def test_move_to_an_invalid_gateway_is_refused_with_the_reason(site: Site, to: str, code: int, why: str) -> None:
+def test_move_to_an_invalid_gateway_is_refused_with_the_reason(
+    site: RunningCluster, to: str, code: int, why: str
+) -> None:
     eventually_sync(site.is_on_preferred, within_s=60)  # moves from an earlier test may still be in progress
     before = site.nb("HA_Chassis", "_uuid", "chassis_name", "priority")
     done = site.cli("gateway", "move", "r1", "--to", to, "-o", "json")

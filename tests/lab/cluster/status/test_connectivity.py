@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, HOME, OUTSIDE, OUTSIDE_VLAN, Site
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, HOME, OUTSIDE, OUTSIDE_VLAN, RunningCluster
 from tests.lab.listening import serving, udp_sink
 from tests.waiting import eventually_sync, stays_true
 
@@ -18,13 +18,13 @@ MTU = 1442
 """What Geneve leaves of an MTU of 1500."""
 
 
-def check(site: Site, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
+def check(site: RunningCluster, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
     answer = site.api.post("/v1/connectivity", {"ports": list(ports)}, timeout_s=120)
     return {(ping["from"], ping["to"]): ping for ping in answer["pings"]}
 
 
 @pytest.mark.ci
-def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(site: Site) -> None:
+def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(site: RunningCluster) -> None:
     planned = site.cli("check", "connectivity", "--list", "-o", "json").json["pings"]
     done = site.cli("check", "connectivity", "-o", "json")
     pings = done.json["pings"]
@@ -44,7 +44,7 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
     eventually_sync(lambda: not any("echoes" in site.facts(host) for host in set(HOME.values())), within_s=10)
 
 
-def test_workload_that_its_host_is_still_attaching_is_tested(site: Site) -> None:
+def test_workload_that_its_host_is_still_attaching_is_tested(site: RunningCluster) -> None:
     site.apply("kind: Port\nname: newest\nspec: {network: blue}\n")
     try:
         attach(site.api, "newest", "n1")
@@ -54,7 +54,7 @@ def test_workload_that_its_host_is_still_attaching_is_tested(site: Site) -> None
         site.delete(("Port", "newest"))
 
 
-def test_check_waits_for_the_attachment_of_its_destination_but_not_for_an_unrelated_one(site: Site) -> None:
+def test_check_waits_for_the_attachment_of_its_destination_but_not_for_an_unrelated_one(site: RunningCluster) -> None:
     def attached(**probe: Any) -> int:
         return site.api.post("/v1/connectivity", {"ports": ["vm1"], "dry_run": True, **probe})["attached"]
 
@@ -75,7 +75,7 @@ def test_check_waits_for_the_attachment_of_its_destination_but_not_for_an_unrela
         site.delete(("Port", "newest"))
 
 
-def test_unresponsive_workload_is_distinguished_from_a_small_path_mtu(breakable: Site) -> None:
+def test_unresponsive_workload_is_distinguished_from_a_small_path_mtu(breakable: RunningCluster) -> None:
     unresponsive, narrow = breakable.workload("vm3"), breakable.lab.node("n2")
     unresponsive.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=1"], timeout_s=10).checked(subject="sysctl")
     narrow.run(["ip", "link", "set", "eth0", "mtu", "1400"], timeout_s=10).checked(subject="ip")
@@ -93,7 +93,7 @@ def test_unresponsive_workload_is_distinguished_from_a_small_path_mtu(breakable:
         unresponsive.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=0"], timeout_s=10).checked(subject="sysctl")
 
 
-def test_tcp_check_sends_a_syn_but_never_establishes_a_connection(site: Site) -> None:
+def test_tcp_check_sends_a_syn_but_never_establishes_a_connection(site: RunningCluster) -> None:
     with serving(site.workload("vm2"), ADDRESS["vm2"], 8080):
         done = site.cli("check", "connectivity", "vm1", "vm2", "vm3", "--tcp", "8080", "-o", "json")
         states = {(ping["from"], ping["to"]): ping["state"] for ping in done.json["pings"]}
@@ -105,7 +105,7 @@ def test_tcp_check_sends_a_syn_but_never_establishes_a_connection(site: Site) ->
         eventually_sync(lambda: site.workload("vm2").run(shown, timeout_s=10).stdout == "", within_s=5)
 
 
-def test_udp_arrival_is_reported_by_the_destination_host(site: Site) -> None:
+def test_udp_arrival_is_reported_by_the_destination_host(site: RunningCluster) -> None:
     with udp_sink(site.workload("vm2"), 5353):
         done = site.cli("check", "connectivity", "vm1", "vm2", "vm3", "--udp", "5353", "-o", "json")
     states = {(ping["from"], ping["to"]): ping["state"] for ping in done.json["pings"]}
@@ -115,7 +115,7 @@ def test_udp_arrival_is_reported_by_the_destination_host(site: Site) -> None:
     assert done.status == 0
 
 
-def test_single_external_address_can_be_checked_with_any_protocol(site: Site) -> None:
+def test_single_external_address_can_be_checked_with_any_protocol(site: RunningCluster) -> None:
     with serving(site.outside, OUTSIDE, 8080):
         for words, state in ((["--tcp", "8080"], "answered"), (["--udp", "8080"], "closed"), ([], "answered")):
             done = site.cli("check", "connectivity", "vm1", "--to", OUTSIDE, *words, "-o", "json")
@@ -127,7 +127,7 @@ def test_single_external_address_can_be_checked_with_any_protocol(site: Site) ->
     assert (done.status, "next hop 172.16.0.77 does not answer" in done.out) == (Degraded.exit_status, True)
 
 
-def test_drop_by_a_security_group_is_not_a_failure(site: Site) -> None:
+def test_drop_by_a_security_group_is_not_a_failure(site: RunningCluster) -> None:
     site.apply("{kind: SecurityGroup, name: closed, spec: {}}")
     site.apply(
         f"{{kind: Port, name: vm2, spec: {{network: green, address: {ADDRESS['vm2']}, security_groups: [closed]}}}}"
@@ -143,6 +143,6 @@ def test_drop_by_a_security_group_is_not_a_failure(site: Site) -> None:
         site.delete(("SecurityGroup", "closed"))
 
 
-def test_a_port_without_a_workload_cannot_ping(site: Site) -> None:
+def test_a_port_without_a_workload_cannot_ping(site: RunningCluster) -> None:
     done = site.cli("check", "connectivity", "vm9")
     assert (done.status, "Port/vm9 is not attached" in done.err) == (UserError.exit_status, True)

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
 from ovenbird_lab.drill.catalogue.script import Hold
@@ -19,7 +19,9 @@ DROP_UDP = "table ip lossy { chain input { type filter hook input priority 0; ip
 
 
 @pytest.mark.quiet  # status must be HEALTHY while the drill loads the machine
-def test_a_loss_that_status_cannot_see_violates_the_invariant(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_loss_that_status_cannot_see_violates_the_invariant(
+    breakable: RunningCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(status_watch, "DEAD_S", 2.0)
     monkeypatch.setattr(workloads, "DEAD_S", 3)
     monkeypatch.setattr(workloads, "RECOVERY_S", 0)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.interfaces.command import PROGRAM
-from tests.lab.cluster.site import FULL, Site
+from tests.lab.cluster.site import FULL, RunningCluster
 from tests.lab.cluster.status.drills_support import drill_objects
 from tests.waiting import eventually_sync
 
@@ -31,7 +31,7 @@ class Harmless(Kill):
         """Leave the daemon alone."""
 
 
-def test_run_whose_fault_has_no_effect_is_invalid(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_whose_fault_has_no_effect_is_invalid(breakable: RunningCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fault, "FAULTS", {**fault.FAULTS, "kill": Harmless})
     drill = dataclasses.replace(BY_NAME["gateway-crash"], returns=BY_NAME["noop"].returns, settle_s=0.5, spacing_ms=200)
     record = asyncio.run(runner.run(breakable.lab, drill, progress=lambda _line: None))
@@ -41,7 +41,9 @@ def test_run_whose_fault_has_no_effect_is_invalid(breakable: Site, monkeypatch: 
     assert verdict.measurements.outage_ms is None
 
 
-def test_every_write_is_a_new_one_after_the_load_was_reduced(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_write_is_a_new_one_after_the_load_was_reduced(
+    breakable: RunningCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(adaptive_rate, "MIN_IDLE", 2.0)  # no machine is that idle
     drill = dataclasses.replace(BY_NAME["noop"], spacing_ms=20, writes_per_s=5)
     record = asyncio.run(runner.run(breakable.lab, drill, progress=lambda _line: None))
@@ -53,7 +55,7 @@ def test_every_write_is_a_new_one_after_the_load_was_reduced(breakable: Site, mo
 
 
 @pytest.mark.quiet  # a drill's load starves the other lab
-def test_heal_cleans_up_after_a_killed_runner(breakable: Site, tmp_path: Path) -> None:
+def test_heal_cleans_up_after_a_killed_runner(breakable: RunningCluster, tmp_path: Path) -> None:
     command = [*PROGRAM, "--lab", breakable.lab.name, "drill", "run", "gateway-tunnel-cut", "--reports", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True) as running:
         eventually_sync(lambda: faults.active(breakable.lab), within_s=180)
@@ -65,7 +67,7 @@ def test_heal_cleans_up_after_a_killed_runner(breakable: Site, tmp_path: Path) -
     breakable.settled()
 
 
-def test_unsupported_or_unknown_drill_is_refused(site: Site) -> None:
+def test_unsupported_or_unknown_drill_is_refused(site: RunningCluster) -> None:
     done = site.cli("drill", "run", "controller-kill", "--baseline")
     assert done.status == 3
     assert "no baseline" in done.err

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.interfaces.http.api_support import ask
-from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, Site
+from tests.lab.cluster.site import CENTRALS, FULL, GATEWAYS, RunningCluster
 from tests.lab.prometheus import EXAMPLES, configure, firing, prometheus, query_labels, scrape_errors
 from tests.waiting import eventually_sync
 
@@ -37,7 +37,7 @@ def dashboard_queries() -> Iterator[str]:
         yield from (target["expr"] for target in panel["targets"])
 
 
-def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path) -> None:
+def test_faults_raise_their_alerts_and_no_others(breakable: RunningCluster, tmp_path: Path) -> None:
     site, watcher = breakable, breakable.lab.node("n2")
     site.lab.node("c1").run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")
     configure(site.lab, watcher, shortened)
@@ -101,7 +101,7 @@ def got(node: Node, path: str, token: str = "secret") -> str:
     return node.run([sys.executable, "-c", GET, node.spec.address, path, token], timeout_s=20).stdout
 
 
-def test_non_central_host_serves_its_own_metrics_even_when_isolated(breakable: Site) -> None:
+def test_non_central_host_serves_its_own_metrics_even_when_isolated(breakable: RunningCluster) -> None:
     node = breakable.lab.node("n1")
     printed = node.run(["ovenbird", "metrics"], timeout_s=30).checked(subject="metrics").stdout
     assert 'ovenbird_daemon_up{daemon="ovn-controller",host="n1"} 1.0' in printed

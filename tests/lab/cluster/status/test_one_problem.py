@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass, field
 
 import pytest
-from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, Site, ping
+from tests.lab.cluster.site import CENTRALS, FULL, OUTSIDE, RunningCluster, ping
 from tests.lab.guest_events import shell
 from tests.lab.labs import or_skip
 from tests.waiting import eventually_sync
@@ -35,7 +35,7 @@ class Case:
     def __str__(self) -> str:
         return "-".join(map(str, (self.kind, self.host, *self.parameters.values())))
 
-    def inject(self, site: Site) -> None:
+    def inject(self, site: RunningCluster) -> None:
         fault = or_skip(make_fault(site.lab, self.kind, [self.host], **self.parameters))
         fault.inject()
 
@@ -77,7 +77,7 @@ PROCEDURES = {"rebalance", "move-leader", "recover", "backup", "restore", "centr
 """Kinds with which a drill acts as the operator. Nothing is broken when they have finished."""
 
 
-def settled_problems(site: Site, title: str) -> list[dict]:
+def settled_problems(site: RunningCluster, title: str) -> list[dict]:
     """Return the problems once one of them has the title and all symptoms have had time to appear."""
     began_s, history = time.monotonic(), []
 
@@ -95,7 +95,7 @@ def settled_problems(site: Site, title: str) -> list[dict]:
     return eventually_sync(settled_status, within_s=60, every_s=2)["matters"]
 
 
-def run_repair(site: Site, problem: dict) -> None:
+def run_repair(site: RunningCluster, problem: dict) -> None:
     if not (repair := problem["repair"]):
         return
     assert f"`{repair['command']}`" in " ".join(problem["steps"])
@@ -109,7 +109,7 @@ def test_every_kind_of_fault_has_a_case() -> None:
 
 
 @pytest.mark.parametrize("case", LASTING, ids=str)
-def test_lasting_fault_is_one_problem(breakable: Site, case: Case) -> None:
+def test_lasting_fault_is_one_problem(breakable: RunningCluster, case: Case) -> None:
     case.inject(breakable)
     problems = settled_problems(breakable, case.title)
     assert len(problems) == 1, problems
@@ -118,7 +118,7 @@ def test_lasting_fault_is_one_problem(breakable: Site, case: Case) -> None:
 
 
 @pytest.mark.parametrize("case", TOLERATED, ids=str)
-def test_tolerated_fault_is_at_most_one_problem(breakable: Site, case: Case) -> None:
+def test_tolerated_fault_is_at_most_one_problem(breakable: RunningCluster, case: Case) -> None:
     case.inject(breakable)
     problems = settled_problems(breakable, case.title)
     assert len(problems) <= 1, problems
@@ -143,7 +143,9 @@ ALL_LOST, NO_CHANGES = "all external traffic through the gateways is lost", "cha
     ],
     ids=lambda value: "-".join(value) if isinstance(value, tuple) else str(value)[:12],
 )
-def test_impact_of_a_fault_on_all_hosts_of_a_role_agrees_with_packets(breakable: Site, kind, hosts, parameters, impact):
+def test_impact_of_a_fault_on_all_hosts_of_a_role_agrees_with_packets(
+    breakable: RunningCluster, kind, hosts, parameters, impact
+):
     for host in hosts:
         Case(kind, host, parameters).inject(breakable)
 
@@ -156,7 +158,7 @@ def test_impact_of_a_fault_on_all_hosts_of_a_role_agrees_with_packets(breakable:
     assert ping(breakable.workload("vm1"), OUTSIDE) == ("lost" not in impact)
 
 
-def test_loss_of_the_quorum_is_logged_afterwards_and_reaches_the_event_command(breakable: Site) -> None:
+def test_loss_of_the_quorum_is_logged_afterwards_and_reaches_the_event_command(breakable: RunningCluster) -> None:
     began_s, script = time.monotonic(), "printf '#!/bin/sh\\ncat >> /tmp/events\\n' > $0; chmod 700 $0"
     for host in CENTRALS:
         breakable.lab.node(host).run(["sh", "-ec", script, COMMAND], timeout_s=10).checked(subject=host)

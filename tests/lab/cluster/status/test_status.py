@@ -14,7 +14,7 @@ from tests.lab.cluster.site import (
     FULL,
     LAB_FILE,
     OUTSIDE,
-    Site,
+    RunningCluster,
     ping,
 )
 from tests.waiting import eventually_sync
@@ -31,12 +31,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
 HEALTHY, DEGRADED, DOWN, UNAVAILABLE, NOT_DONE = 0, 4, 5, 69, 75
 
 
-def everything(site: Site) -> dict[str, dict[str, int]]:
+def everything(site: RunningCluster) -> dict[str, dict[str, int]]:
     """Pids of all daemons, agents included, by node."""
     return {node.name: {name: process.pid for name, process in node.pids().items()} for node in site.lab.nodes.values()}
 
 
-def test_lab_up_again_changes_nothing(site: Site, tmp_path) -> None:
+def test_lab_up_again_changes_nothing(site: RunningCluster, tmp_path) -> None:
     # The cluster may be healthy a moment before a standby ovn-northd is running.
     eventually_sync(lambda: all("ovn-northd" in site.lab.node(name).pids() for name in CENTRALS), within_s=10)
     before = everything(site)
@@ -50,7 +50,7 @@ def test_lab_up_again_changes_nothing(site: Site, tmp_path) -> None:
 
 
 @pytest.mark.ci
-def test_apply_again_changes_nothing(site: Site) -> None:
+def test_apply_again_changes_nothing(site: RunningCluster) -> None:
     def dump(database: str, socket: str) -> str:
         argv = ["ovsdb-client", "--timeout=5", "dump", f"unix:{socket}", database]
         return site.lab.node("c1").run(argv, timeout_s=10).checked(subject=database).stdout
@@ -77,7 +77,7 @@ def chassis_states(done: Done) -> dict[str, str]:
     return {one["name"]: one["state"] for one in done.json["chassis"]}
 
 
-def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable: Site) -> None:
+def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable: RunningCluster) -> None:
     """Only the active controller detects the problem."""
     site = breakable
     foreign = ["ovn-nbctl", "--timeout=10", "--no-leader-only"]
@@ -99,7 +99,7 @@ def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable:
         site.central().run([*foreign, "ls-del", "theirs"]).checked(subject="ovn-nbctl")
 
 
-def test_status_reads_sb_over_the_existing_connection(site: Site) -> None:
+def test_status_reads_sb_over_the_existing_connection(site: RunningCluster) -> None:
     """A new one must load the schema, which takes longer than its timeout on a busy host."""
     node = site.lab.node("c1")
     api, log = Client([node.path("/run/ovenbird/api.sock")]), node.disk("/var/log/ovenbird/agent.log")
@@ -109,7 +109,7 @@ def test_status_reads_sb_over_the_existing_connection(site: Site) -> None:
     assert log.read_text().count("OVN_Southbound: connected to") - before < 5
 
 
-def test_exec_connects_ovn_tools_to_the_leader(site: Site) -> None:
+def test_exec_connects_ovn_tools_to_the_leader(site: RunningCluster) -> None:
     leader = site.status()["databases"]["nb"]["leader"]
     follower = next((name for name in CENTRALS if name != leader), leader)
 
@@ -124,7 +124,7 @@ def test_exec_connects_ovn_tools_to_the_leader(site: Site) -> None:
     assert (refused.status, "run the command on" in refused.stderr) == (UserError.exit_status, True)
 
 
-def test_wait_succeeds_or_names_the_lagging_chassis(breakable: Site) -> None:
+def test_wait_succeeds_or_names_the_lagging_chassis(breakable: RunningCluster) -> None:
     site = breakable
     done = site.cli("wait", "-o", "json")
     assert done.status == 0
@@ -143,7 +143,7 @@ def test_wait_succeeds_or_names_the_lagging_chassis(breakable: Site) -> None:
     assert site.cli("wait", "--timeout", "20").status == 0
 
 
-def test_wait_reports_a_powered_off_host_as_dead_and_does_not_hang(breakable: Site) -> None:
+def test_wait_reports_a_powered_off_host_as_dead_and_does_not_hang(breakable: RunningCluster) -> None:
     site = breakable
     site.lab.power_off("n1")
     limit_s = DEAD_AFTER_S * 2
@@ -153,7 +153,7 @@ def test_wait_reports_a_powered_off_host_as_dead_and_does_not_hang(breakable: Si
     assert done.json["error"]["code"] == "dead_chassis"
 
 
-def members(site: Site, done: Done, host: str) -> set[str]:
+def members(site: RunningCluster, done: Done, host: str) -> set[str]:
     """Return the states of a host's database members."""
     return {
         member["state"]
@@ -163,7 +163,7 @@ def members(site: Site, done: Done, host: str) -> set[str]:
     }
 
 
-def test_status_while_central_hosts_lose_power_one_by_one(breakable: Site) -> None:
+def test_status_while_central_hosts_lose_power_one_by_one(breakable: RunningCluster) -> None:
     site = breakable
 
     def status() -> Done:
@@ -215,7 +215,7 @@ def test_status_while_central_hosts_lose_power_one_by_one(breakable: Site) -> No
     assert "never" not in {one["name"] for one in site.api.get("/v1/objects")["objects"]}
 
 
-def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: Site) -> None:
+def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: RunningCluster) -> None:
     site = breakable
     observer, active, standby = "c1", site.active("r1"), site.standby("r1")
     streams = [

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, OUTSIDE, R1, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Down, UserError
@@ -30,7 +30,7 @@ spec: {in: [{protocol: icmp, from: [192.168.2.0/24]}, {protocol: tcp, ports: [80
 """
 
 
-def traced(site: Site, source: str, target: str, tcp: int | None = None) -> dict[str, Any]:
+def traced(site: RunningCluster, source: str, target: str, tcp: int | None = None) -> dict[str, Any]:
     query = {"from": source, "to": target, "protocol": "tcp" if tcp else "", "port": str(tcp or "")}
     return site.api.get("/v1/trace", query=query, timeout_s=60)
 
@@ -40,7 +40,7 @@ def path(answer: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 @pytest.fixture(scope="module")
-def guarded(whole: Site) -> Iterator[Site]:
+def guarded(whole: RunningCluster) -> Iterator[RunningCluster]:
     whole.apply(GUARDED)
     assert whole.cli("wait").status == 0
     yield whole
@@ -49,7 +49,7 @@ def guarded(whole: Site) -> Iterator[Site]:
 
 
 @pytest.mark.ci
-def test_outbound_trace_names_the_gateway_and_the_nat(guarded: Site) -> None:
+def test_outbound_trace_names_the_gateway_and_the_nat(guarded: RunningCluster) -> None:
     gateway = guarded.active("r1")
     answer = traced(guarded, "vm1", "8.8.8.8", 443)
     expected = [("Port/vm1", "n1"), ("Network/blue", "n1"), ("Router/r1", gateway), ("ExternalNetwork/public", gateway)]
@@ -61,7 +61,7 @@ def test_outbound_trace_names_the_gateway_and_the_nat(guarded: Site) -> None:
 
 
 @pytest.mark.ci
-def test_trace_agrees_with_ping_for_each_pair(guarded: Site) -> None:
+def test_trace_agrees_with_ping_for_each_pair(guarded: RunningCluster) -> None:
     pairs = [("vm1", "vm2"), ("vm1", "vm3"), ("vm2", "vm3"), ("vm4", "vm2"), ("vm3", "vm1")]
     for source, target in pairs:
         answer = traced(guarded, source, target)
@@ -89,13 +89,13 @@ def test_trace_agrees_with_ping_for_each_pair(guarded: Site) -> None:
         (["vm1", "r1", 22], "routers_own", "the address belongs to Router/r1"),
     ],
 )
-def test_trace_names_the_reason_for_a_drop(guarded: Site, words: list[Any], rule: str, said: str) -> None:
+def test_trace_names_the_reason_for_a_drop(guarded: RunningCluster, words: list[Any], rule: str, said: str) -> None:
     answer = traced(guarded, *words)
     assert (answer["verdict"], answer["why"]["rule"]) == ("dropped", rule), answer
     assert said in answer["why"]["message"]
 
 
-def test_dead_host_on_the_path_is_the_reason_for_a_drop(breakable: Site) -> None:
+def test_dead_host_on_the_path_is_the_reason_for_a_drop(breakable: RunningCluster) -> None:
     PowerOff(lab=breakable.lab, node="n2").inject()
 
     def is_reported() -> bool:
@@ -106,7 +106,7 @@ def test_dead_host_on_the_path_is_the_reason_for_a_drop(breakable: Site) -> None
     eventually_sync(is_reported, within_s=20)
 
 
-def test_read_only_user_runs_concurrent_traces_remotely(site: Site) -> None:
+def test_read_only_user_runs_concurrent_traces_remotely(site: RunningCluster) -> None:
     desk, first = site.lab.node("n2"), site.central()
 
     def run(*words: str, given: str = "") -> Completed:
@@ -124,7 +124,7 @@ def test_read_only_user_runs_concurrent_traces_remotely(site: Site) -> None:
         first.run(["ovenbird", "access", "remove", "rita"], timeout_s=60).checked(subject="access")
 
 
-def test_unknown_endpoints_are_refused_with_a_suggestion(site: Site) -> None:
+def test_unknown_endpoints_are_refused_with_a_suggestion(site: RunningCluster) -> None:
     unknown = site.cli("trace", "vm1", "vm22", "-o", "json")
     assert (unknown.status, unknown.json["error"]["hint"]) == (UserError.exit_status, "did you mean 'vm2'?")
     dropped = site.cli("trace", "vm1", "192.168.1.77")

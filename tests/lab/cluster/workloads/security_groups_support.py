@@ -4,7 +4,7 @@ import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
-from tests.lab.cluster.site import Site
+from tests.lab.cluster.site import RunningCluster
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.node import Node, Workload
@@ -22,7 +22,7 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as con
 """
 
 
-def attach(site: Site, hosts: Mapping[str, str]) -> None:
+def attach(site: RunningCluster, hosts: Mapping[str, str]) -> None:
     """Attach ports, and wait until they are attached."""
     for port, host in hosts.items():
         spec = {"type": "namespace", "address": "dhcp"}

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab.cluster.datagrams import echoing
-from tests.lab.cluster.site import ADDRESS, OUTSIDE, Site, ping, ping_output
+from tests.lab.cluster.site import ADDRESS, OUTSIDE, RunningCluster, ping, ping_output
 from tests.waiting import eventually_sync
 
 from ovenbird.model.manifests.documents import parse_documents
@@ -30,7 +30,7 @@ HOSTS, NAMESPACES = ("n1", "n2"), ("one", "two")
 
 
 @pytest.fixture
-def boxes(site: Site):
+def boxes(site: RunningCluster):
     site.apply(DECLARED)
     for host in HOSTS:
         shell(site, host, "; ".join(f"ip netns add {name}" for name in NAMESPACES))

@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
 from tests.lab.cluster.long_flows import PORTS, Peer, replies
-from tests.lab.cluster.site import OUTSIDE, R1, Site, own_address6
+from tests.lab.cluster.site import OUTSIDE, R1, RunningCluster, own_address6
 from tests.waiting import eventually_sync
 
 from ovenbird.agent.main import AGENT_STARTED
@@ -33,7 +33,7 @@ def group(name: str, spec: str) -> str:
     return f"{{kind: SecurityGroup, name: {name}, spec: {{{spec}}}}}"
 
 
-def apply(site: Site, *documents: str) -> list[str]:
+def apply(site: RunningCluster, *documents: str) -> list[str]:
     """Apply documents, wait until all hosts have the flows, and return the warnings."""
     outcome = site.apply("\n---\n".join(documents))
     assert site.cli("wait").status == 0
@@ -52,7 +52,7 @@ def expect(wanted: Mapping[str, str], *peers: Peer) -> None:
 
 
 @contextmanager
-def agent_stopped(site: Site, host: str) -> Iterator[None]:
+def agent_stopped(site: RunningCluster, host: str) -> Iterator[None]:
     node = site.lab.node(host)
     agent, log = node.daemon("agent"), node.logs()["agent"]
     starts = log.read_text().count(AGENT_STARTED)
@@ -66,7 +66,7 @@ def agent_stopped(site: Site, host: str) -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def network(whole: Site) -> Iterator[None]:
+def network(whole: RunningCluster) -> Iterator[None]:
     apply(whole, NETWORK, *map(port, HOSTS))
     try:
         for name, host in HOSTS.items():
@@ -82,7 +82,7 @@ def network(whole: Site) -> Iterator[None]:
 
 
 @pytest.fixture
-def start(site: Site, network: None) -> Iterator[Start]:
+def start(site: RunningCluster, network: None) -> Iterator[Start]:
     """Starts a peer in a workload or outside. Afterwards, removes what the test has declared."""
     with ExitStack() as stack:
 
@@ -97,7 +97,7 @@ def start(site: Site, network: None) -> Iterator[Start]:
             site.delete(key)
 
 
-def test_streams_of_replies_stop_and_resume_with_their_rule_and_their_peer(site: Site, start: Start):
+def test_streams_of_replies_stop_and_resume_with_their_rule_and_their_peer(site: RunningCluster, start: Start):
     def rules(ports: str) -> str:
         return group("est", f"in: [{{protocol: udp, ports: [{ports}], from_groups: [est-peers]}}, {{protocol: tcp}}]")
 
@@ -134,7 +134,7 @@ def test_streams_of_replies_stop_and_resume_with_their_rule_and_their_peer(site:
     expect(always, b, c)
 
 
-def test_a_stream_from_a_load_balancer_to_its_own_target_follows_the_rules(site: Site, start: Start):
+def test_a_stream_from_a_load_balancer_to_its_own_target_follows_the_rules(site: RunningCluster, start: Start):
     def rules(ports: str) -> str:
         inward = "{protocol: udp, from_groups: [est]}"
         return group("est", f"in: [{inward}], out: [{{protocol: udp, ports: [{ports}], to: [{BALANCED}/32]}}]")
@@ -155,7 +155,7 @@ def test_a_stream_from_a_load_balancer_to_its_own_target_follows_the_rules(site:
 
 
 @pytest.mark.ci
-def test_flows_follow_a_floating_ip(site: Site, start: Start):
+def test_flows_follow_a_floating_ip(site: RunningCluster, start: Start):
     def floating(name: str) -> str:
         return f"{{kind: FloatingIP, name: est, spec: {{network: public, port: {name}, address: {FLOATING}}}}}"
 
@@ -182,7 +182,7 @@ def test_flows_follow_a_floating_ip(site: Site, start: Start):
     expect(always | {"udp": f"outside {R1}"}, a, c, outside)
 
 
-def test_only_the_first_group_of_a_network_warns_and_the_last_leaves_no_entries(site: Site, start: Start):
+def test_only_the_first_group_of_a_network_warns_and_the_last_leaves_no_entries(site: RunningCluster, start: Start):
     a, _, c = map(start, HOSTS)
     a.open("talks", "udp-requests", B)
     c.open("bystander", "tcp-download", B)
@@ -201,7 +201,7 @@ def test_only_the_first_group_of_a_network_warns_and_the_last_leaves_no_entries(
     eventually_sync(lambda: f"src={C}," not in site.lab.node("n2").run(dump).checked(subject="n2").stdout, within_s=8)
 
 
-def test_udp_clients_leave_an_unhealthy_target_and_do_not_return(site: Site, start: Start):
+def test_udp_clients_leave_an_unhealthy_target_and_do_not_return(site: RunningCluster, start: Start):
     a, _, c, outside = map(start, (*HOSTS, "outside"))
     check = "{interval_s: 1, timeout_s: 1, failures: 1, successes: 1}"
     listener = f"{{port: {KEPT}, targets: [{{port: est-a}}, {{port: est-b}}]}}"

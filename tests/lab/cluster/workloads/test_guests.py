@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.site import ADDRESS as OTHERS
-from tests.lab.cluster.site import COMPUTES, Site, ping, ping_output
+from tests.lab.cluster.site import COMPUTES, RunningCluster, ping, ping_output
 from tests.waiting import eventually_sync
 
 from ovenbird.plan.chassis.guests import MAX_REPORTED
@@ -56,14 +56,14 @@ spec: {{network: blue, address: {ADDRESS}, mac: '{MAC}', security_groups: [guest
 """
 
 
-def answering(site: Site) -> str:
+def answering(site: RunningCluster) -> str:
     """Return the host whose guest answers, "" if none does."""
     found = re.search(r"ttl=(\d+)", ping_output(site.workload("vm3"), ADDRESS)[1])
     return next((name for name, ttl in TTL.items() if found and int(found[1]) == ttl), "")
 
 
 @pytest.fixture
-def site_with_guest(site: Site) -> Iterator[Site]:
+def site_with_guest(site: RunningCluster) -> Iterator[RunningCluster]:
     site.apply(declared())
     yield site
     for name in COMPUTES:
@@ -71,18 +71,20 @@ def site_with_guest(site: Site) -> Iterator[Site]:
     site.delete(("Port", "guest"), ("SecurityGroup", "guest"))
 
 
-def plug(site: Site, host: str) -> None:
+def plug(site: RunningCluster, host: str) -> None:
     script = PLUG + (AS_LIBVIRT if host == "n1" else "")
     argv = ["sh", "-e", "-c", script, str(TTL[host]), INTERFACE[host]]
     site.lab.node(host).run(argv, timeout_s=20).checked(subject=host)
 
 
-def unplug(site: Site, host: str) -> None:
+def unplug(site: RunningCluster, host: str) -> None:
     site.lab.node(host).run(["sh", "-c", UNPLUG, INTERFACE[host]], timeout_s=20)
 
 
 @pytest.mark.ci
-def test_guest_gets_its_port_and_rules_on_any_host_and_keeps_them_when_it_migrates(site_with_guest: Site) -> None:
+def test_guest_gets_its_port_and_rules_on_any_host_and_keeps_them_when_it_migrates(
+    site_with_guest: RunningCluster,
+) -> None:
     site = site_with_guest
     plug(site, "n1")
     eventually_sync(lambda: answering(site) == "n1", within_s=20)
@@ -108,7 +110,7 @@ def test_guest_gets_its_port_and_rules_on_any_host_and_keeps_them_when_it_migrat
     ]
 
 
-def test_guest_restarts_on_another_host_although_its_old_port_was_left_behind(site_with_guest: Site) -> None:
+def test_guest_restarts_on_another_host_although_its_old_port_was_left_behind(site_with_guest: RunningCluster) -> None:
     site = site_with_guest
     old = site.lab.node("n2")
     plug(site, "n2")
@@ -121,7 +123,7 @@ def test_guest_restarts_on_another_host_although_its_old_port_was_left_behind(si
 
 
 def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
-    site_with_guest: Site,
+    site_with_guest: RunningCluster,
 ) -> None:
     site = site_with_guest
     for host in COMPUTES:
@@ -145,7 +147,9 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
         )
 
 
-def test_status_warns_while_a_container_offloads_checksums_to_the_userspace_datapath(site_with_guest: Site) -> None:
+def test_status_warns_while_a_container_offloads_checksums_to_the_userspace_datapath(
+    site_with_guest: RunningCluster,
+) -> None:
     site, host = site_with_guest, site_with_guest.lab.node("n2")
     plug(site, "n2")
     inside = ["ip", "netns", "exec", "guest"]
@@ -161,7 +165,7 @@ def test_status_warns_while_a_container_offloads_checksums_to_the_userspace_data
         eventually_sync(lambda: not is_warned(), within_s=15, every_s=1)
 
 
-def test_metadata_ports_do_not_hide_a_guest_without_a_port(site: Site) -> None:
+def test_metadata_ports_do_not_hide_a_guest_without_a_port(site: RunningCluster) -> None:
     """Neutron plugs in a localport for each network, which is never bound. A host reports only a few unbound ports."""
     names, host = [f"meta{number}" for number in range(MAX_REPORTED)], site.lab.node("n1")
     nbctl = ["ovn-nbctl", "--no-leader-only", "--timeout=10"]
@@ -179,7 +183,7 @@ def test_metadata_ports_do_not_hide_a_guest_without_a_port(site: Site) -> None:
         site.central().run([*nbctl, "ls-del", "neutron"], timeout_s=20)
 
 
-def test_plan_names_the_guest_that_would_keep_its_mtu(site_with_guest: Site) -> None:
+def test_plan_names_the_guest_that_would_keep_its_mtu(site_with_guest: RunningCluster) -> None:
     site = site_with_guest
     blue = site.api.get("/v1/objects/Network/blue")["spec"]
     lower = json.dumps({"kind": "Network", "name": "blue", "spec": blue | {"mtu": 1300}})
@@ -194,11 +198,11 @@ def test_plan_names_the_guest_that_would_keep_its_mtu(site_with_guest: Site) -> 
     eventually_sync(lambda: "the running guests of guest keep the MTU 1442 (now 1300)" in planned(), within_s=10)
 
 
-def binding(site: Site) -> list[dict[str, object]]:
+def binding(site: RunningCluster) -> list[dict[str, object]]:
     return site.sb("Port_Binding", "chassis", "additional_chassis", where=["logical_port=guest"])
 
 
-def test_unknown_hosts_are_refused(site: Site) -> None:
+def test_unknown_hosts_are_refused(site: RunningCluster) -> None:
     done = site.cli("apply", "-f", "-", given=declared("n1", "n9"))
     assert done.status == 2
     assert "n9 is not a host that runs workloads" in done.err

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, own_address6
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, own_address6
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.lab.differential.wire import entered
 from tests.waiting import eventually_sync
@@ -35,7 +35,7 @@ ETH_P_ALL = 3
 
 
 @pytest.fixture(scope="module")
-def ports(whole: Site) -> Iterator[Site]:
+def ports(whole: RunningCluster) -> Iterator[RunningCluster]:
     with ExitStack() as stack:
         whole.apply(DECLARED)
         stack.callback(whole.delete, *(document.key for document in parse_documents(DECLARED, "test")))
@@ -45,7 +45,7 @@ def ports(whole: Site) -> Iterator[Site]:
         yield whole
 
 
-def opened(site: Site, name: str, *kind: int) -> socket.socket:
+def opened(site: RunningCluster, name: str, *kind: int) -> socket.socket:
     """Return a socket in a workload, or outside."""
     path = Path(f"/proc/{site.outside.require_init().pid}/ns/net") if name == "outside" else None
     with entered(path or site.lab.node(WHERE[name]).path(f"/run/netns/{name}")):
@@ -54,7 +54,7 @@ def opened(site: Site, name: str, *kind: int) -> socket.socket:
     return made
 
 
-def arrives(site: Site, receiver: str, send) -> bool:
+def arrives(site: RunningCluster, receiver: str, send) -> bool:
     """Whether any of several frames with the marker reaches an interface of the receiver."""
     with closing(opened(site, receiver, socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL))) as capture:
         for _ in range(4):
@@ -78,7 +78,7 @@ def udp_frame(source_mac: str, source: str, target: str, ports: tuple[int, int])
     return macs + b"\x08\0" + header + checksum.to_bytes(2) + ends + udp
 
 
-def test_workload_cannot_pose_as_a_health_check_or_the_dhcp_server(ports: Site) -> None:
+def test_workload_cannot_pose_as_a_health_check_or_the_dhcp_server(ports: RunningCluster) -> None:
     probe_mac = ports.nb("NB_Global", "options")[0]["options"]["svc_monitor_mac"]
     server_mac = ports.nb("Logical_Router_Port", "mac", where=["name=r1_near"])[0]["mac"]
     mac = bytes.fromhex(server_mac.replace(":", ""))
@@ -100,14 +100,14 @@ def test_workload_cannot_pose_as_a_health_check_or_the_dhcp_server(ports: Site) 
 
 
 @pytest.mark.parametrize("target", [OUTSIDE, "255.255.255.255"])
-def test_dhcp_request_does_not_pass_the_router(ports: Site, target: str) -> None:
+def test_dhcp_request_does_not_pass_the_router(ports: RunningCluster, target: str) -> None:
     server_mac = ports.nb("Logical_Router_Port", "mac", where=["name=r1_near"])[0]["mac"]
     frame = bytes.fromhex(server_mac.replace(":", "")) + udp_frame(SHUT_MAC, SHUT, target, (68, 67))[6:]
     with closing(opened(ports, "shut", socket.AF_PACKET, socket.SOCK_RAW)) as sender:
         assert not arrives(ports, "outside", lambda: sender.sendto(frame, ("eth0", 0)))
 
 
-def test_messages_of_a_link_are_not_routed(ports: Site) -> None:
+def test_messages_of_a_link_are_not_routed(ports: RunningCluster) -> None:
     far6 = own_address6(ports.lab.node("n2").workload("far"))
 
     def passes(name: str, kind: int) -> bool:
@@ -121,7 +121,9 @@ def test_messages_of_a_link_are_not_routed(ports: Site) -> None:
 
 @pytest.mark.ci
 @pytest.mark.parametrize(("name", "address"), [("shut", SHUT), ("apart", "10.68.3.11")])
-def test_isolated_port_renews_its_lease_with_and_without_a_router(ports: Site, name: str, address: str) -> None:
+def test_isolated_port_renews_its_lease_with_and_without_a_router(
+    ports: RunningCluster, name: str, address: str
+) -> None:
     mac = bytes.fromhex(ports.api.get(f"/v1/objects/Port/{name}")["assigned"]["mac"].replace(":", ""))
     request = bytes.fromhex("010106000000000700000000") + ip_address(address).packed + bytes(12) + mac.ljust(208, b"\0")
     request += bytes.fromhex("63825363350103ff").ljust(64, b"\0")
@@ -142,7 +144,7 @@ def test_isolated_port_renews_its_lease_with_and_without_a_router(ports: Site, n
         assert eventually_sync(lambda: server_at(server), within_s=5) == server
 
 
-def test_addresses_of_another_systems_port_are_neither_allocated_nor_accepted(ports: Site) -> None:
+def test_addresses_of_another_systems_port_are_neither_allocated_nor_accepted(ports: RunningCluster) -> None:
     def nbctl(*words: str) -> None:
         ports.central().run(["ovenbird", "db", "exec", "ovn-nbctl", "--wait=sb", *words]).checked()
 

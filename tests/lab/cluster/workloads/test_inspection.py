@@ -4,7 +4,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, FULL, Site, ping
+from tests.lab.cluster.site import ADDRESS, FULL, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.topology(FULL)]
@@ -17,7 +17,7 @@ CLOSED = """
 
 
 @pytest.fixture
-def desk(site: Site):
+def desk(site: RunningCluster):
     """Return a function that runs a shell script on a gateway, with the token of a user."""
     roles = ("read", "operate")
     tokens = {role: site.api.post("/v1/access", {"name": role, "role": role})["token"] for role in roles}
@@ -31,17 +31,17 @@ def desk(site: Site):
         site.api.delete(f"/v1/access/{role}")
 
 
-def flooding(site: Site, seconds: int):
+def flooding(site: RunningCluster, seconds: int):
     words = ["ping", "-q", "-i", "0.005", "-s", "1300", "-w", str(seconds), ADDRESS["vm2"]]
     return site.workload("vm1").run(words, timeout_s=60)
 
 
-def captures_running(site: Site) -> bool:
+def captures_running(site: RunningCluster) -> bool:
     return site.lab.node("n1").run(["pgrep", "-f", "^tcpdump .*immediate-mode"], timeout_s=10).ok
 
 
 @pytest.mark.ci
-def test_capture_is_filtered_limited_audited_and_readable_by_tcpdump(site: Site, desk):
+def test_capture_is_filtered_limited_audited_and_readable_by_tcpdump(site: RunningCluster, desk):
     with ThreadPoolExecutor() as pool:
         pool.submit(flooding, site, 9)
         top = json.loads(desk("ovenbird port top --limit 2 -o json", "read").stdout)["ports"]
@@ -56,7 +56,7 @@ def test_capture_is_filtered_limited_audited_and_readable_by_tcpdump(site: Site,
     assert ("operate", "captured the packets of Port/vm1 on n1") in events
 
 
-def test_interrupted_capture_leaves_nothing_running(site: Site, desk):
+def test_interrupted_capture_leaves_nothing_running(site: RunningCluster, desk):
     with ThreadPoolExecutor() as pool:
         pool.submit(desk, "timeout -s KILL 6 ovenbird port capture vm1 -w /tmp/two.pcap")
         eventually_sync(lambda: captures_running(site), within_s=6)
@@ -76,7 +76,7 @@ def test_each_mistake_in_a_capture_is_one_error_and_keeps_the_file(desk):
         assert (done.status, message in done.stderr, done.stdout) == (status, True, "kept\n"), done
 
 
-def test_drops_have_names_and_the_counters_are_in_describe_and_the_metrics(site: Site, desk):
+def test_drops_have_names_and_the_counters_are_in_describe_and_the_metrics(site: RunningCluster, desk):
     site.apply(CLOSED)
     site.api.post("/v1/attachments", {"port": "closed", "node": "n2", "spec": {"address": "static"}})
     try:

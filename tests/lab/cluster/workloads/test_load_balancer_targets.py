@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 
 import pytest
-from tests.lab.cluster.site import Site, own_address6
+from tests.lab.cluster.site import RunningCluster, own_address6
 from tests.lab.cluster.workloads.load_balancer_targets_support import answers, holding, serving
 from tests.lab.cluster.workloads.security_groups_support import attach, talking
 from tests.waiting import eventually_sync
@@ -103,7 +103,7 @@ spec:
 
 
 @pytest.fixture(scope="module")
-def apps(whole: Site) -> Iterator[Mapping[str, Workload]]:
+def apps(whole: RunningCluster) -> Iterator[Mapping[str, Workload]]:
     site = whole
     with ExitStack() as stack:
         site.apply(DECLARED)
@@ -136,7 +136,9 @@ def test_rules_see_the_translated_source_behind_a_floating_ip(apps: Mapping[str,
         answers(apps[port], {f"tcp {FLOATING} 8084": f"app1 {source}", f"tcp {FLOATING} 8083": ""})
 
 
-def test_out_rules_see_the_load_balancer_for_the_whole_connection(site: Site, apps: Mapping[str, Workload]) -> None:
+def test_out_rules_see_the_load_balancer_for_the_whole_connection(
+    site: RunningCluster, apps: Mapping[str, Workload]
+) -> None:
     caller = apps["caller"]
     expected = {
         f"{protocol} {address} {port}": f"app1 {source}" if is_allowed else ""
@@ -158,7 +160,7 @@ def test_virtual_ip_is_a_peer_in_the_groups_of_its_holders(apps: Mapping[str, Wo
     answers(apps["app2"], {f"tcp {APP1} 8080 {VIP}": f"app1 {VIP}", f"tcp {CALLER} 8080 {VIP}": ""})
 
 
-def test_health_check_follows_the_holder_of_a_virtual_ip(site: Site) -> None:
+def test_health_check_follows_the_holder_of_a_virtual_ip(site: RunningCluster) -> None:
     def is_shown(**expected: bool) -> None:
         def matches() -> bool:
             shown = site.api.get("/v1/objects/LoadBalancer/checked")["targets"]
@@ -190,7 +192,7 @@ def test_health_check_follows_the_holder_of_a_virtual_ip(site: Site) -> None:
         is_shown(moving=False, secondary=True)
 
 
-def test_host_of_a_target_may_write_its_result_without_a_recompute_of_northd(site: Site) -> None:
+def test_host_of_a_target_may_write_its_result_without_a_recompute_of_northd(site: RunningCluster) -> None:
     """SB would otherwise refuse all transactions of that host, for as long as it has a result to write."""
     sbctl = ["ovn-sbctl", "--no-leader-only", "--db=unix:/run/ovn/ovnsb_db.sock"]
     if not site.central().run([*sbctl, "--columns=chassis_name", "list", "Service_Monitor"]).ok:

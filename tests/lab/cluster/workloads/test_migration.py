@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 from tests.lab.blocking import blocked_port
 from tests.lab.cluster.site import ADDRESS as OTHERS
-from tests.lab.cluster.site import OUTSIDE, Site, ping
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, ping
 from tests.lab.connections import Streams
 from tests.lab.guest_events import LiveMigration, network_namespace, shell
 from tests.waiting import eventually_sync
@@ -61,7 +61,7 @@ DECLARED = (
 
 
 @pytest.fixture
-def migration(breakable: Site) -> Iterator[LiveMigration]:
+def migration(breakable: RunningCluster) -> Iterator[LiveMigration]:
     site, source = breakable, breakable.lab.node("n1")
     site.apply("\n---\n".join(DECLARED))
     with contextlib.closing(LiveMigration(PORT, MAC, source, site.lab.node("n2"))) as made:
@@ -73,7 +73,7 @@ def migration(breakable: Site) -> Iterator[LiveMigration]:
 
 
 @pytest.fixture
-def streams(site: Site, migration: LiveMigration) -> Iterator[Streams]:
+def streams(site: RunningCluster, migration: LiveMigration) -> Iterator[Streams]:
     """Downloads that the guest has asked for, and one upload to it."""
     guest, outside = site.lab.node("n1").path(f"/run/netns/{PORT}"), network_namespace(site.outside)
     eventually_sync(lambda: ping(site.outside, PUBLIC), within_s=20)
@@ -87,16 +87,16 @@ def streams(site: Site, migration: LiveMigration) -> Iterator[Streams]:
         yield made
 
 
-def declare(site: Site, text: str) -> None:
+def declare(site: RunningCluster, text: str) -> None:
     done = site.cli("apply", "-f", "-", "--wait", given=text)
     assert done.status == 0, done
 
 
-def declare_hosts(site: Site, *hosts: str) -> None:
+def declare_hosts(site: RunningCluster, *hosts: str) -> None:
     declare(site, port(*hosts))
 
 
-def is_held(site: Site) -> bool:
+def is_held(site: RunningCluster) -> bool:
     """Have the guest announce the virtual IP, and return whether its floating IP responds."""
     shell(site.lab.node("n1"), f"ip netns exec {PORT} arping -q -c1 -w0 -U -I eth0 {VIRTUAL} || :")
     return ping(site.outside, VIRTUAL_PUBLIC)
@@ -104,7 +104,7 @@ def is_held(site: Site) -> bool:
 
 @pytest.mark.ci
 def test_connections_and_addresses_follow_the_guest_before_hosts_is_removed(
-    site: Site, migration: LiveMigration, streams: Streams
+    site: RunningCluster, migration: LiveMigration, streams: Streams
 ) -> None:
     eventually_sync(lambda: is_held(site), within_s=20)
     declare_hosts(site, "n1", "n2")
@@ -123,7 +123,7 @@ def test_connections_and_addresses_follow_the_guest_before_hosts_is_removed(
 
 @pytest.mark.parametrize("source", [ADDRESS, VIRTUAL])
 def test_packets_sent_before_a_distributed_floating_ip_has_followed_do_not_reset_the_connection(
-    site: Site, migration: LiveMigration, streams: Streams, source: str
+    site: RunningCluster, migration: LiveMigration, streams: Streams, source: str
 ) -> None:
     """The gateway would translate them to the router's address, which the peer answers with a reset."""
     declare(site, floating_ip("held", VIRTUAL_PUBLIC, is_distributed=True))
@@ -142,7 +142,9 @@ def test_packets_sent_before_a_distributed_floating_ip_has_followed_do_not_reset
     assert streams.silent(within_s=15) == []
 
 
-def test_arrival_outlasts_the_controller_and_ends_when_the_guest_stops(site: Site, migration: LiveMigration) -> None:
+def test_arrival_outlasts_the_controller_and_ends_when_the_guest_stops(
+    site: RunningCluster, migration: LiveMigration
+) -> None:
     def requested() -> str:
         (row,) = site.nb("Logical_Switch_Port", "options", where=[f"name={PORT}"])
         return row["options"]["requested-chassis"]
@@ -166,7 +168,7 @@ def test_arrival_outlasts_the_controller_and_ends_when_the_guest_stops(site: Sit
 
 
 def test_status_warns_before_the_guest_moves_if_a_firewall_blocks_the_copy(
-    site: Site, migration: LiveMigration, streams: Streams
+    site: RunningCluster, migration: LiveMigration, streams: Streams
 ) -> None:
     with blocked_port(site.lab.node("n1"), MIGRATION_PORT):
         declare_hosts(site, "n1", "n2")
@@ -179,7 +181,9 @@ def test_status_warns_before_the_guest_moves_if_a_firewall_blocks_the_copy(
 
 
 @pytest.mark.parametrize("daemon", ["agent", "ovn-controller", "ovsdb-server", "vswitchd"])
-def test_connections_outlast_a_restart_of_their_hosts_daemons(site: Site, streams: Streams, daemon: str) -> None:
+def test_connections_outlast_a_restart_of_their_hosts_daemons(
+    site: RunningCluster, streams: Streams, daemon: str
+) -> None:
     fault = Kill(lab=site.lab, node="n1", daemon=daemon)
     fault.inject()
     fault.verify_injected()
@@ -194,7 +198,7 @@ def test_connections_outlast_a_restart_of_their_hosts_daemons(site: Site, stream
 
 
 @contextlib.contextmanager
-def sent_to_agent(site: Site, host: str) -> Iterator[Callable[[], str]]:
+def sent_to_agent(site: RunningCluster, host: str) -> Iterator[Callable[[], str]]:
     """Log SB's messages, and yield a function that returns the updates sent to a host's agent."""
     logs = {node: node.logs()["ovsdb-server-sb"] for node in site.centrals}
     offsets = {log: log.stat().st_size for log in logs.values()}
@@ -215,7 +219,7 @@ def sent_to_agent(site: Site, host: str) -> Iterator[Callable[[], str]]:
         set_level("info")
 
 
-def test_an_agent_is_not_sent_the_networks_and_migrations_of_other_hosts(site: Site) -> None:
+def test_an_agent_is_not_sent_the_networks_and_migrations_of_other_hosts(site: RunningCluster) -> None:
     network = "{kind: Network, name: elsewhere, spec: {cidr: 192.168.77.0/24, physnet: ext, vlan: 77}}"
 
     def moving(name: str, *hosts: str) -> str:
@@ -231,7 +235,7 @@ def test_an_agent_is_not_sent_the_networks_and_migrations_of_other_hosts(site: S
 
 
 @pytest.fixture
-def hostnames(site: Site) -> None:
+def hostnames(site: RunningCluster) -> None:
     for name in ("n1", "n2"):
         spec = site.api.get(f"/v1/objects/Host/{name}")["spec"] | {"hostname": f"{name}.example.org"}
         site.apply(json.dumps({"kind": "Host", "name": name, "spec": spec}))
@@ -242,7 +246,7 @@ def hostnames(site: Site) -> None:
 @pytest.mark.destructive
 @pytest.mark.usefixtures("hostnames")
 def test_connections_follow_a_port_that_is_requested_by_hostnames(
-    site: Site, migration: LiveMigration, streams: Streams
+    site: RunningCluster, migration: LiveMigration, streams: Streams
 ) -> None:
     """Neutron writes these options. The controller is stopped, because it would write chassis names."""
     central, stop = site.central(), Stop(lab=site.lab, node="c1", daemon="agent")

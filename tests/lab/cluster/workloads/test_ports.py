@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from tests.lab.cluster.site import DECLARED, R1, Site, own_address6, ping
+from tests.lab.cluster.site import DECLARED, R1, RunningCluster, own_address6, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.node import Workload
@@ -44,7 +44,7 @@ ROUTER = f"{{external: {{network: public, address: {R1}}}, gateways: {{failback_
 
 
 @pytest.fixture(scope="module")
-def plugged(whole: Site) -> Iterator[Site]:
+def plugged(whole: RunningCluster) -> Iterator[RunningCluster]:
     """The cluster with three more workloads: `near` and `far` with DHCP, and `other` with a static address."""
     whole.apply(f"{NETWORKS}---{PORTS}")
     try:
@@ -61,33 +61,33 @@ def plugged(whole: Site) -> Iterator[Site]:
 
 
 @pytest.fixture
-def site(plugged: Site) -> Iterator[Site]:
+def site(plugged: RunningCluster) -> Iterator[RunningCluster]:
     """The same cluster. The original declarations are restored after the test."""
     yield plugged
     plugged.apply(f"{DECLARED}---{NETWORKS}---{PORTS}")
     assert plugged.cli("wait").status == 0
 
 
-def shown(site: Site, port: str) -> dict[str, Any]:
+def shown(site: RunningCluster, port: str) -> dict[str, Any]:
     """Return an attachment from the API."""
     found: list[dict[str, Any]] = site.api.get("/v1/attachments")["attachments"]
     return next((one for one in found if one["port"] == port), {})
 
 
-def state(site: Site, port: str) -> str:
+def state(site: RunningCluster, port: str) -> str:
     return str((shown(site, port).get("status") or {}).get("state"))
 
 
-def workload(site: Site, port: str) -> Workload:
+def workload(site: RunningCluster, port: str) -> Workload:
     return site.lab.node(WHERE[port]).workload(port)
 
 
-def do(site: Site, port: str, *words: str) -> str:
+def do(site: RunningCluster, port: str, *words: str) -> str:
     """Run a command in a workload and return its output."""
     return workload(site, port).run(list(words), timeout_s=20).checked(subject=port).stdout
 
 
-def interface(site: Site, port: str) -> dict[str, Any]:
+def interface(site: RunningCluster, port: str) -> dict[str, Any]:
     """Return the configuration of a workload's interface, and its default gateway."""
     found: dict[str, Any] = json.loads(do(site, port, "ip", "-json", "address", "show", "eth0"))[0]
     routes = json.loads(do(site, port, "ip", "-json", "-4", "route", "show", "default") or "[]")
@@ -96,12 +96,12 @@ def interface(site: Site, port: str) -> dict[str, Any]:
     return {"index": found["ifindex"], "mac": found["address"], "mtu": found["mtu"], "has": addresses, "via": gateway}
 
 
-def reaches(site: Site, port: str, address: str) -> None:
+def reaches(site: RunningCluster, port: str, address: str) -> None:
     eventually_sync(lambda: ping(workload(site, port), address), within_s=5)
 
 
 @pytest.mark.ci
-def test_workload_has_its_declared_settings_after_apply_wait(site: Site) -> None:
+def test_workload_has_its_declared_settings_after_apply_wait(site: RunningCluster) -> None:
     do(site, "near", "ip", "address", "add", "192.168.40.99/24", "dev", "eth0")
     before = {port: interface(site, port) for port in ("near", "other")}
     changed = PORTS.replace("192.168.40.11}", "192.168.40.21, mac: '0a:00:00:00:40:21'}").replace("41.13", "41.23")
@@ -118,7 +118,7 @@ def test_workload_has_its_declared_settings_after_apply_wait(site: Site) -> None
     do(site, "near", "ip", "address", "delete", "192.168.40.99/24", "dev", "eth0")
 
 
-def test_workload_follows_its_port_to_another_network(site: Site) -> None:
+def test_workload_follows_its_port_to_another_network(site: RunningCluster) -> None:
     moved = PORTS.replace("{network: apps, address: 192.168.40.11}", "{network: others, address: 192.168.41.11}")
     assert site.cli("apply", "-f", "-", "--wait", given=moved).status == 0
     assert interface(site, "near")["has"] == ["192.168.41.11"]
@@ -127,7 +127,7 @@ def test_workload_follows_its_port_to_another_network(site: Site) -> None:
     assert own_address6(workload(site, "near")).startswith("fd41:1:")
 
 
-def test_apply_names_the_outdated_workload_and_its_agent_updates_it_later(site: Site) -> None:
+def test_apply_names_the_outdated_workload_and_its_agent_updates_it_later(site: RunningCluster) -> None:
     agent = site.lab.node("n2").daemon("agent")
     agent.signal(signal.SIGTERM)
     assert agent.wait_gone(timeout_s=5)
@@ -140,7 +140,7 @@ def test_apply_names_the_outdated_workload_and_its_agent_updates_it_later(site: 
     assert interface(site, "far")["has"] == ["192.168.40.22"]
 
 
-def test_stale_attachment_status_is_corrected(site: Site) -> None:
+def test_stale_attachment_status_is_corrected(site: RunningCluster) -> None:
     """As after a "failed" status whose write was committed although its confirmation was lost."""
     wrong = json.dumps({"state": "failed", "address": "", "detail": "outdated"})
     update = {"op": "update", "table": "Attachment", "where": [["port", "==", "near"]], "row": {"status": wrong}}
@@ -149,7 +149,7 @@ def test_stale_attachment_status_is_corrected(site: Site) -> None:
     eventually_sync(lambda: state(site, "near") == "attached", within_s=10)
 
 
-def all_answered(site: Site, *ports: str) -> bool:
+def all_answered(site: RunningCluster, *ports: str) -> bool:
     pings = site.api.post("/v1/connectivity", {"ports": list(ports)}, timeout_s=60)["pings"]
     assert {ping["from"] for ping in pings} == {f"Port/{port}" for port in ports}
     failed = [ping for ping in pings if ping["state"] != "answered"]
@@ -157,7 +157,7 @@ def all_answered(site: Site, *ports: str) -> bool:
     return True
 
 
-def test_status_says_which_address_the_machine_behind_an_interface_must_use(site: Site) -> None:
+def test_status_says_which_address_the_machine_behind_an_interface_must_use(site: RunningCluster) -> None:
     """Its host cannot set its address, but detects when it has changed."""
     declared = "{kind: Port, name: machine, spec: {network: apps, address: 192.168.40.31, mac: '0a:00:00:00:40:31'}}"
     site.apply(declared)
@@ -196,7 +196,7 @@ def test_status_says_which_address_the_machine_behind_an_interface_must_use(site
         node.run(["ip", "link", "delete", "tap31"])
 
 
-def test_hosts_own_interfaces_cannot_be_attached(site: Site) -> None:
+def test_hosts_own_interfaces_cannot_be_attached(site: RunningCluster) -> None:
     site.apply("{kind: Port, name: machine, spec: {network: apps}}")
     node = site.lab.node("n1")
     node.run(["ip", "link", "add", "own31", "type", "bridge"]).checked(subject="bridge")
@@ -221,7 +221,7 @@ def test_hosts_own_interfaces_cannot_be_attached(site: Site) -> None:
         node.run(["ip", "link", "delete", "own31"])
 
 
-def test_without_port_security_other_addresses_behind_a_port_are_reachable_and_may_move(site: Site) -> None:
+def test_without_port_security_other_addresses_behind_a_port_are_reachable_and_may_move(site: RunningCluster) -> None:
     """A virtual IP that two workloads hold in turn, and a nested machine with its own MAC address."""
     site.cli("apply", "-f", "-", "--wait", given=PORTS.replace("40.11}", "40.11, port_security: false}").replace(
         "40.12}", "40.12, port_security: false}"
@@ -257,7 +257,7 @@ def test_without_port_security_other_addresses_behind_a_port_are_reachable_and_m
 
 
 @pytest.mark.ci
-def test_route_through_a_workload_allows_only_the_routed_prefixes(site: Site) -> None:
+def test_route_through_a_workload_allows_only_the_routed_prefixes(site: RunningCluster) -> None:
     behind, behind6, unrouted = "10.20.0.5", "fd99::5", "10.30.0.5"
     for address in (f"{behind}/32", f"{behind6}/128", f"{unrouted}/32"):
         do(site, "far", "ip", "address", "add", address, "dev", "lo")
@@ -281,13 +281,13 @@ def test_route_through_a_workload_allows_only_the_routed_prefixes(site: Site) ->
             do(site, "far", "ip", "address", "delete", address, "dev", "lo")
 
 
-def revive(site: Site, port: str) -> None:
+def revive(site: RunningCluster, port: str) -> None:
     do(site, port, "ip", "link", "set", "eth0", "up")
     gateway = "192.168.41.1" if port == "other" else "192.168.40.1"
     do(site, port, "ip", "route", "replace", "default", "via", gateway)
 
 
-def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Site) -> None:
+def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: RunningCluster) -> None:
     behind, hops = "10.60.0.0/16", {"near": "192.168.40.11", "far": "192.168.40.12"}
     behind6, hops6 = "fd60::/48", {port: own_address6(workload(site, port)) for port in ("near", "other")}
     pairs = [*((behind, via) for via in hops.values()), *((behind6, via) for via in hops6.values())]
@@ -326,7 +326,7 @@ def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Sit
             do(site, port, "ip", "route", "del", "local", behind, "dev", "lo")
 
 
-def test_next_hop_whose_workload_is_replaced_by_a_virtual_ip_gets_traffic_again(site: Site) -> None:
+def test_next_hop_whose_workload_is_replaced_by_a_virtual_ip_gets_traffic_again(site: RunningCluster) -> None:
     behind, near, hop = "10.62.0.0/24", "192.168.40.11", "192.168.40.46"
     port = f"{{kind: Port, name: converted, spec: {{network: apps, address: {hop}"
     routes = ", ".join(f"{{to: {behind}, via: {via}}}" for via in (near, hop))
@@ -357,7 +357,7 @@ def test_next_hop_whose_workload_is_replaced_by_a_virtual_ip_gets_traffic_again(
     ids=["port", "virtual-ip"],
 )
 def test_next_hop_that_was_never_started_gets_no_traffic_until_it_starts(
-    site: Site, late: str, address: str, more: str
+    site: RunningCluster, late: str, address: str, more: str
 ) -> None:
     """Each case has a next hop of its own, because one that has just failed is in its hold-down."""
     behind, hops = "10.61.0.0/24", {"near": "192.168.40.11", "late": address}

@@ -4,7 +4,7 @@ import json
 import subprocess
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, DECLARED, FLOATING, OUTSIDE, R1, Site, ping
+from tests.lab.cluster.site import ADDRESS, DECLARED, FLOATING, OUTSIDE, R1, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.host.wire import ip_probe
@@ -62,7 +62,9 @@ def arrived(source: Node | Workload, sink: Node | Workload, address: str) -> tup
     [(VM1, "vm1", True), (VM2, "vm2", False), (ON_GATEWAY, "vm2", False), (ROUTER, "vm1", True)],
     ids=["port out", "port in", "floating IP in", "router out"],
 )
-def test_traffic_above_the_rate_limit_is_dropped(site: Site, declared: str, workload: str, is_outward: bool) -> None:
+def test_traffic_above_the_rate_limit_is_dropped(
+    site: RunningCluster, declared: str, workload: str, is_outward: bool
+) -> None:
     vm, outside = site.workload(workload), site.outside
 
     def burst() -> tuple[float, list[int]]:
@@ -82,7 +84,7 @@ def test_traffic_above_the_rate_limit_is_dropped(site: Site, declared: str, work
     eventually_sync(lambda: burst()[0] > 3000, within_s=20)
 
 
-def test_ping_to_a_router_with_an_inbound_limit_does_not_hang_its_gateway(site: Site) -> None:
+def test_ping_to_a_router_with_an_inbound_limit_does_not_hang_its_gateway(site: RunningCluster) -> None:
     """A packet-out runs the code that only an upcall of the kernel datapath reaches otherwise."""
     gateway = site.lab.node(site.active("r1"))
     (port,) = site.nb("Logical_Router_Port", "mac", where=["name=r1_public"])

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, own_address6, ping
+from tests.lab.cluster.site import OUTSIDE, RunningCluster, own_address6, ping
 from tests.lab.cluster.workloads.rule_protocols_support import arrived
 from tests.lab.cluster.workloads.security_groups_support import attach
 from tests.waiting import eventually_sync
@@ -31,7 +31,7 @@ RULES = """[
 
 
 @pytest.fixture(scope="module")
-def pair(whole: Site) -> Iterator[tuple[Workload, Workload]]:
+def pair(whole: RunningCluster) -> Iterator[tuple[Workload, Workload]]:
     """The sender and the receiver. They get their addresses by DHCP and SLAAC while their groups allow nothing."""
     whole.apply(DECLARED)
     attach(whole, WHERE)
@@ -42,7 +42,7 @@ def pair(whole: Site) -> Iterator[tuple[Workload, Workload]]:
     assert done.status == 0, done
 
 
-def declare(site: Site, *, sending: str, receiving: str, more: str = "") -> None:
+def declare(site: RunningCluster, *, sending: str, receiving: str, more: str = "") -> None:
     groups = {"sending": sending, "receiving": receiving}
     text = "".join(f"---\n{{kind: SecurityGroup, name: {name}, spec: {spec}}}\n" for name, spec in groups.items())
     done = site.cli("apply", "-f", "-", "--wait", given=f"{text}---\n{more}")
@@ -50,7 +50,7 @@ def declare(site: Site, *, sending: str, receiving: str, more: str = "") -> None
 
 
 @pytest.mark.parametrize("direction", ["in", "out"])
-def test_only_the_named_protocols_pass(whole: Site, pair: tuple[Workload, Workload], direction: str) -> None:
+def test_only_the_named_protocols_pass(whole: RunningCluster, pair: tuple[Workload, Workload], direction: str) -> None:
     sender, receiver = pair
     own_address6(sender)
     receiver6 = own_address6(receiver)
@@ -73,7 +73,9 @@ def test_only_the_named_protocols_pass(whole: Site, pair: tuple[Workload, Worklo
     assert not ping(sender, RECEIVER)
 
 
-def test_none_allows_only_replies_and_what_other_groups_allow(whole: Site, pair: tuple[Workload, Workload]) -> None:
+def test_none_allows_only_replies_and_what_other_groups_allow(
+    whole: RunningCluster, pair: tuple[Workload, Workload]
+) -> None:
     sender, receiver = pair
     own_address6(sender)
     receiver6 = own_address6(receiver)

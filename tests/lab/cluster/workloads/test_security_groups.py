@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, closing
 
 import pytest
-from tests.lab.cluster.site import COMPUTES, OUTSIDE, Site, own_address6
+from tests.lab.cluster.site import COMPUTES, OUTSIDE, RunningCluster, own_address6
 from tests.lab.cluster.workloads.security_groups_support import attach, talking
 from tests.waiting import eventually_sync
 
@@ -134,7 +134,7 @@ EVERYTHING = ("tcp/5432", "tcp/8080", "tcp/8082", "tcp/8083", "tcp/8084", "udp/5
 class Guarded:
     """The workloads of the protected network, with helpers that test their reachability."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: RunningCluster) -> None:
         self.site = site
         self.hosts = dict(WHERE)
         """Port -> its host."""
@@ -178,7 +178,7 @@ def targets(addresses: Collection[str], what: Collection[str] = EVERYTHING) -> s
 
 
 @pytest.fixture(scope="module")
-def guarded(whole: Site) -> Iterator[Guarded]:
+def guarded(whole: RunningCluster) -> Iterator[Guarded]:
     site = whole
     site.apply(DECLARED)
     attach(site, WHERE)
@@ -298,7 +298,7 @@ def test_allowed_and_dropped_packets_are_counted_per_rule(guarded: Guarded) -> N
     assert "in 1 (tcp 5432 with web-servers): " in shown, shown
 
 
-def counted(site: Site) -> dict[str, int]:
+def counted(site: RunningCluster) -> dict[str, int]:
     """Return the packet count of each rule of the group db, summed over all hosts."""
     counters = site.cli("describe", "sg", "db", "-o", "json").json["counters"]
     assert counters["not_counted"] == {}
@@ -322,7 +322,7 @@ FIRST = """
 """
 
 
-def denied_packets_delivered(site: Site, number: int) -> int:
+def denied_packets_delivered(site: RunningCluster, number: int) -> int:
     """Plug in the first port of a network on n1 while n2 sends to it, and count the echo requests that it receives."""
     host, port, sender = site.lab.node("n1"), f"first{number}", site.lab.node("n2").workload(f"sender{number}")
     mac = site.api.get(f"/v1/objects/Port/{port}")["assigned"]["mac"]
@@ -346,7 +346,7 @@ def denied_packets_delivered(site: Site, number: int) -> int:
         return int(host.run([*inside, "nstat", "-asz", "IcmpInEchos"]).checked(subject=port).stdout.split()[-2])
 
 
-def test_first_port_of_a_network_on_a_host_is_filtered_from_the_start(site: Site) -> None:
+def test_first_port_of_a_network_on_a_host_is_filtered_from_the_start(site: RunningCluster) -> None:
     """A compute host requests a network's own flows only after it has bound the port."""
     numbers = range(8)
     declared = "---".join(map(FIRST.format, numbers))
@@ -365,7 +365,7 @@ def test_first_port_of_a_network_on_a_host_is_filtered_from_the_start(site: Site
         assert site.cli("delete", "-f", "-", given=declared).status == 0
 
 
-def test_rules_still_apply_after_a_gateway_failover(guarded: Guarded, breakable: Site) -> None:
+def test_rules_still_apply_after_a_gateway_failover(guarded: Guarded, breakable: RunningCluster) -> None:
     standby = breakable.standby("r1")
     PowerOff(lab=breakable.lab, node=breakable.active("r1")).inject()
     eventually_sync(lambda: breakable.active("r1") == standby, within_s=20)

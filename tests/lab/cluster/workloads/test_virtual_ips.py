@@ -5,7 +5,7 @@ import signal
 from collections.abc import Iterator
 
 import pytest
-from tests.lab.cluster.site import ADDRESS, Site, ping
+from tests.lab.cluster.site import ADDRESS, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Kill
@@ -65,7 +65,7 @@ nft "table ip service {{ chain in {{ type nat hook prerouting priority -100; ip 
 
 
 @pytest.fixture
-def with_vips(breakable: Site) -> Iterator[Site]:
+def with_vips(breakable: RunningCluster) -> Iterator[RunningCluster]:
     breakable.apply(DECLARED)
     yield breakable
     for name in ("vm1", "vm3"):
@@ -75,7 +75,9 @@ def with_vips(breakable: Site) -> Iterator[Site]:
 
 
 @pytest.mark.ci
-def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_after_it_moves(with_vips: Site) -> None:
+def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_after_it_moves(
+    with_vips: RunningCluster,
+) -> None:
     site = with_vips
 
     def held_by(name: str) -> None:
@@ -98,7 +100,7 @@ def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_afte
     assert site.cli("describe", "port", "vrrp", "-o", "json").json["held_by"] == "vm3"
 
 
-def test_virtual_ip_follows_a_workload_that_only_answers_arp_for_it(site: Site) -> None:
+def test_virtual_ip_follows_a_workload_that_only_answers_arp_for_it(site: RunningCluster) -> None:
     site.apply(SERVICE_DECLARED)
     try:
         for name in ("vm1", "vm3"):

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import pytest
-from tests.lab.cluster.site import FULL, Site, ping
+from tests.lab.cluster.site import FULL, RunningCluster, ping
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import UserError
@@ -35,7 +35,7 @@ ls-add their-net -- lsp-add their-net their-vm -- ls-add their-ext
 class Stage:
     """Creates guests and ports, and removes them afterwards."""
 
-    def __init__(self, site: Site, undo: ExitStack) -> None:
+    def __init__(self, site: RunningCluster, undo: ExitStack) -> None:
         self.site, self.undo = site, undo
 
     def declare(self, name: str, number: int, more: str = "") -> None:
@@ -77,7 +77,7 @@ class Stage:
 
 
 @pytest.fixture
-def stage(breakable: Site) -> Iterator[Stage]:
+def stage(breakable: RunningCluster) -> Iterator[Stage]:
     with ExitStack() as undo:
         yield Stage(breakable, undo)
 

@@ -147,7 +147,8 @@ class ControllerStart:
         async with Client(Database.SB.value, remotes, tls=tls_of(self._cluster()), leader_only=False) as client:
             await client.wait_connected(timeout_s=ANSWER_S)
             while True:
-                # The server may read this request before an earlier one of ovn-controller, but not the next as well.
+                # The server can answer our first query before a request that ovn-controller sent earlier. When it has
+                # answered our second query, it has also read that request.
                 await client.transact(query, timeout_s=ANSWER_S)
                 bridged = (await client.transact(query, timeout_s=ANSWER_S)).rows(0)
                 await asyncio.sleep(POLL_S)
