@@ -16,6 +16,7 @@ from ovenbird.api.openapi import openapi_document
 
 IN_LAB = {
     "GET /v1/trace",
+    "GET /v1/traffic",
     "GET /v1/ports/{name}/drops",
     "POST /v1/certificates/renew",
     "POST /v1/connectivity",

@@ -5,9 +5,13 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from ovenbird.plan.status.rule import Rule
+
 ROOT = Path(__file__).parents[1]
 BY_COMMAND = re.compile(r"ovenbird docs ([A-Za-z][a-z][\w/#-]*)")
 BY_FILE = re.compile(r"[\w/-]+\.md\b(?:#[\w-]+)?")
+MANUAL_TEXT = frozenset(rule.meaning for rule in Rule)
+"""Strings that appear only in the manual, whose build checks their links."""
 
 
 def messages() -> Iterator[tuple[Path, str]]:
@@ -20,7 +24,8 @@ def messages() -> Iterator[tuple[Path, str]]:
         unseen = {node.value for node in nodes if isinstance(node, ast.Expr)}
         unseen -= {getattr(node.body[0], "value", None) for node in nodes if _is_command(node)}
         for node in nodes:
-            if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in unseen:
+            is_seen = node not in unseen and isinstance(node, ast.Constant) and isinstance(node.value, str)
+            if is_seen and node.value not in MANUAL_TEXT:
                 yield path.relative_to(ROOT), node.value
 
 

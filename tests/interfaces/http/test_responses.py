@@ -51,6 +51,7 @@ FREE_FORM = {
 ELSEWHERE = {
     "POST /v1/certificates/own-authority",  # tests/lab/access/test_certificates.py
     "POST /v1/certificates/rotate-authority",  # the same code builds its response
+    "POST /v1/inspections",  # tests/lab/cluster/workloads/test_inspection.py; the response is empty
     "POST /v1/ipsec/enable",  # tests/kernel/ipsec; the same code builds the response of `disable`
     "POST /v1/logs",  # tests/interfaces/operations/test_host_requests.py; the response is empty
     "POST /v1/witness",  # it succeeds only on whole machines, so mypy checks the handler's return type instead
@@ -177,6 +178,9 @@ def read_everything(site: JoinableCluster) -> None:
             ask(site.tier.socket(), *endpoint.split())
     for path in ("/v1/hosts/c1/loss", "/v1/security-groups/web/counters", "/health/gateway/r1", "/health/gateway/r9"):
         ask(site.tier.socket(), "GET", path)
+    for about in ("Host/c1", "Router/r1", "Port/vm1"):
+        for name in ("search", "events", "thing"):
+            site.api.get(f"/v1/page/{name}", query={"about": about})
 
 
 def acknowledge_loss(site: JoinableCluster) -> None:
