@@ -177,9 +177,11 @@ function picture({layers, links, around}) {
     if (layer.more) drawn.append(svg("text", {class: "note head", x, y: TOP + layer.nodes.length * STEP + 16}, `and ${layer.more} more`));
   });
   drawn.addEventListener("mouseleave", () => drawn.classList.remove("some"));
-  drawn.addEventListener("focusout", () => drawn.classList.remove("some"));
+  // In Chromium, an SVG element with a focus listener is a tab stop, so the listener is on the frame.
+  const frame = el("div", {class: "wide"}, drawn);
+  frame.addEventListener("focusout", () => drawn.classList.remove("some"));
   const legend = el("p", {class: "quiet"}, "Thick line: active gateway. Dashed line: standby. ✕ broken. ‖ drained. Select a box to open its page.");
-  return [title(around ? `Surroundings of ${around}` : "Network", "ovenbird get"), el("div", {class: "wide"}, drawn), legend];
+  return [title(around ? `Surroundings of ${around}` : "Network", "ovenbird get"), frame, legend];
 }
 
 function line({one, other, kind}, at) {
