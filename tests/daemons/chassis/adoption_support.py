@@ -24,8 +24,9 @@ STATE = {"cur_cfg", "next_cfg", "bridges", "ports", "statistics", "status", "lin
 class Switch:
     """Open vSwitch in a directory."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: Layout, vswitchd: subprocess.Popen[bytes]) -> None:
         self.layout = layout
+        self.vswitchd = vswitchd
 
     def vsctl(self, *commands: tuple[str, ...]) -> None:
         words = (word for command in commands for word in ("--", *command))
@@ -88,4 +89,4 @@ def switch(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Switch]:
             process = stack.enter_context(subprocess.Popen((*argv, "-voff"), env={**os.environ, **database.env}))
             stack.callback(process.kill)
             eventually_sync(lambda: is_listening(layout.ovs_run / "db.sock"), within_s=10)
-        yield Switch(layout)
+        yield Switch(layout, process)

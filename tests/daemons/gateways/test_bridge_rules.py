@@ -1,6 +1,7 @@
 """The rules of a provider bridge last as long as the decision that wants them, and expire without the agent."""
 
 import asyncio
+import signal
 import time
 from dataclasses import replace
 from types import SimpleNamespace
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.daemons
 
 GATEWAY = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}))
 MOVED = Announcement(localnet="public", physnet="ext", vlan=0, mac="0a:00:00:00:00:01", address="172.16.0.100")
+MANY = [replace(MOVED, mac=f"0a:00:00:00:{at // 256:02x}:{at % 256:02x}") for at in range(500)]
 
 
 def chassis_that_suppresses(*addresses):
@@ -54,12 +56,25 @@ async def test_arp_stays_suppressed_while_ovn_controller_keeps_the_flows_of_a_mo
 
 
 @pytest.mark.parametrize("protocols", ["[]", "OpenFlow10,OpenFlow13"])
-async def test_rules_of_many_routers_take_effect_together(switch, protocols):  # noqa: F811
+async def test_rules_of_many_routers_take_effect_together(switch, protocols, caplog):  # noqa: F811
     bridge = GATEWAY.bridge(MOVED.physnet)
     switch.configure([("add-br", bridge), ("set", "Bridge", bridge, f"protocols={protocols}")])
-    moved = [replace(MOVED, mac=f"0a:00:00:00:{at // 256:02x}:{at % 256:02x}") for at in range(500)]
-    applying = asyncio.create_task(BridgeRules(GATEWAY, chassis_that_suppresses(*moved), switch.layout).apply())
+    applying = asyncio.create_task(BridgeRules(GATEWAY, chassis_that_suppresses(*MANY), switch.layout).apply())
     counts = set()
     while not applying.done():
         counts.add((await asyncio.to_thread(switch.flows, bridge)).count("dl_src=0a"))
+    assert not [record.error for record in caplog.records if hasattr(record, "error")]
     assert counts | {switch.flows(bridge).count("dl_src=0a")} | {0} == {0, 1000}
+
+
+async def test_rules_of_many_routers_are_installed_on_a_slow_switch(switch):  # noqa: F811
+    bridge = GATEWAY.bridge(MOVED.physnet)
+    switch.configure([("add-br", bridge)])
+    switch.vswitchd.send_signal(signal.SIGSTOP)
+    resuming = asyncio.get_running_loop().call_later(0.8, switch.vswitchd.send_signal, signal.SIGCONT)
+    try:
+        await BridgeRules(GATEWAY, chassis_that_suppresses(*MANY), switch.layout).apply()
+    finally:
+        resuming.cancel()
+        switch.vswitchd.send_signal(signal.SIGCONT)
+    assert switch.flows(bridge).count("dl_src=0a") == 1000

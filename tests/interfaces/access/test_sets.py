@@ -1,5 +1,6 @@
 """Two teams in one git repository, and a token that is limited to one of their sets."""
 
+import asyncio
 import json
 import os
 import re
@@ -15,6 +16,7 @@ from tests.interfaces.http.api_support import names
 
 from ovenbird.api.http import auth
 from ovenbird.api.http.calls import Permission
+from ovenbird.central.backups.backups import Backups
 from ovenbird.cli.shell.contexts import TokenClient
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
@@ -226,7 +228,7 @@ def test_pruning_has_the_guards_of_delete(root):
 
 
 @pytest.mark.parametrize(
-    "case", ["empty", "only comments", "broken link", "skipped subdirectory", "missing", "submodule"]
+    "case", ["empty", "only comments", "broken link", "lost directory", "skipped subdirectory", "missing", "submodule"]
 )
 def test_incomplete_folder_prunes_nothing(encrypted, root, tmp_path, case):
     folder, before = tmp_path / "shop", names(root)
@@ -234,12 +236,15 @@ def test_incomplete_folder_prunes_nothing(encrypted, root, tmp_path, case):
         (folder / "deep/er").mkdir(parents=True)
     if case == "only comments":
         (folder / "a.yaml").write_text("# to do\n")
-    if case == "submodule":
+    if case in ("submodule", "lost directory"):
         (folder / "a.yaml").write_text("{kind: SecurityGroup, name: new}")
+    if case == "lost directory":
+        (folder / "common").symlink_to("/nowhere")
     if case in ("broken link", "skipped subdirectory"):
         (folder / "a.yaml").write_text("{kind: SecurityGroup, name: new}")
         (folder / "deep/er/b.yaml").symlink_to("/nowhere")
-    words = "apply", "-f", folder, "--set", "shop", "--prune", *["-R"] * (case != "skipped subdirectory")
+    is_recursive = case not in ("skipped subdirectory", "lost directory")
+    words = "apply", "-f", folder, "--set", "shop", "--prune", *["-R"] * is_recursive
     assert ovenbird(*words, server=encrypted.socket()).status == 2
     assert names(root) == before
 
@@ -255,6 +260,22 @@ def test_get_selects_and_its_export_keeps_the_sets(encrypted, root):
     assert selected("-l", "tier=1,team!=blog") == selected("--description", "clos", "--set", "shop")
     assert selected("-l", "team=shop,tier,!other") == ["SecurityGroup/shop"]
     assert {each["action"] for each in apply(root, get("-o", "yaml"))["changes"]} == {"unchanged"}
+
+
+def test_restored_objects_are_in_their_sets_again(encrypted, root, tmp_path):
+    def run(*words):
+        done = ovenbird(*words, server=encrypted.socket())
+        assert done.status == 0, done.err
+        return done.out
+
+    before = run("get", "-o", "yaml")
+    file, _ = asyncio.run(Backups("test", "c1", encrypted.layout("c1")).make(tmp_path / "backup.tar.gz"))
+    root.post("/v1/delete", {"objects": [{"kind": "Port", "name": "shop"}], "take_over": True})
+    apply(root, "{kind: SecurityGroup, name: blog}", set="shop", take_over=True)
+    run("backup", "restore", str(file))
+    assert run("get", "-o", "yaml") == before
+    with pytest.raises(Refused, match="another set owns"):
+        apply(root, "{kind: Port, name: shop, spec: {network: blog}}", set="blog")
 
 
 def test_renewal_does_not_lift_the_limit_by_mistake(root):

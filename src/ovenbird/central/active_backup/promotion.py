@@ -91,7 +91,7 @@ class Promotion:
         self._is_lost = False
         """Whether Pacemaker lacks what this host has published."""
         self._standing: ReplicaStatus | None = None
-        """What the other hosts see of this one. The OCF agent overwrites it when it promotes or demotes."""
+        """The status that the other hosts see. The OCF agent overwrites it in a promotion or a demotion."""
         self._is_archived = False
         """Whether the replicas are unchanged since they were archived."""
         self._archive_error: str | None = None

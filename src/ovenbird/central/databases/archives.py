@@ -26,11 +26,11 @@ class Position:
     fault: str = ""
     """`DIVERGED` or `OUTDATED` if the member must never run again."""
     diverged_at: int = 0
-    """The first index at which it differs from its cluster."""
+    """The first index at which the member differs from its cluster."""
     was_read: bool = False
-    """Whether clients may have read from it since."""
+    """Whether clients may have read from the member since it diverged."""
     abandoned_to: int = 0
-    """The last index that it had committed before it was rewound. Its reports up to that index no longer count."""
+    """The last index that the member committed before its rewind. Its reports up to that index no longer count."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

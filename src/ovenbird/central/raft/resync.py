@@ -16,7 +16,7 @@ _SCRATCH = {
 
 
 def write_scratch(txn: Transaction, schema: Schema, database: Database, value: str) -> None:
-    """Add operations that store a value that nobody reads, or that delete it if it is ""."""
+    """Add operations that store a value that nobody reads. An empty value deletes the stored value."""
     table, column, key = _SCRATCH[database]
     if database is Database.OVENBIRD and TABLE in schema.tables:  # no agent monitors this row
         txn.delete(TABLE, where=[("key", "==", key)])

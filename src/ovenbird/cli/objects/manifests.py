@@ -111,7 +111,7 @@ def _read_limited(source: BinaryIO, remaining: int) -> bytes:
 def _manifests_in(directory: Path, *, needs_all: bool) -> list[Path]:
     """Return the manifests in a directory. Subdirectories are skipped with a notice."""
     entries = sorted(directory.iterdir())
-    inside = [each for each in entries if _is_manifest(each)]
+    inside = [each for each in entries if _must_be_read(each, needs_all=needs_all)]
     if inside and (skipped := ", ".join(each.name for each in entries if _may_have_manifests(each, deep=needs_all))):
         if needs_all:
             raise UserError(f"the objects in its subdirectories would be pruned: {skipped}", hint=_RECURSIVE)
@@ -127,9 +127,14 @@ def _all_manifests_in(directory: Path, *, needs_all: bool = False) -> list[Path]
             if needs_all and not any(each.iterdir()):  # such as a git submodule that was not fetched
                 raise UserError(f"{each} is empty, so objects may be missing", hint="fill it or remove it")
             found += _all_manifests_in(each, needs_all=needs_all)
-        elif _is_manifest(each) or (needs_all and not (each.name.startswith(".") or each.exists())):
-            found.append(each)  # a broken link, which may have led to a directory, fails when it is read
+        elif _must_be_read(each, needs_all=needs_all):
+            found.append(each)
     return found
+
+
+def _must_be_read(path: Path, *, needs_all: bool) -> bool:
+    # A broken link may have led to a directory with manifests. Reading it fails, so nothing is pruned.
+    return _is_manifest(path) or (needs_all and not (path.name.startswith(".") or path.exists()))
 
 
 def _is_visible_directory(path: Path) -> bool:

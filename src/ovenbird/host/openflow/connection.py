@@ -313,7 +313,8 @@ def framed(kind: int, number: int, body: bytes, version: int = VERSION) -> bytes
     return _HEADER.pack(version, kind, _HEADER.size + len(body), number) + body
 
 
-TRY_TIMEOUT_S = 0.5
+TRY_TIMEOUT_S, TRY_PER_FLOW_S = 0.5, 0.002
+"""A bundle that times out is lost as a whole, so a large one gets more time. A flow takes about 0.1 ms."""
 BUNDLE_FLOWS = 10
 """Outside a bundle, each change waits for a pass of ovs-vswitchd's main loop, which takes long at a large site."""
 ANY_OPENFLOW = "--protocols=" + ",".join(f"OpenFlow1{minor}" for minor in range(6))
@@ -342,7 +343,8 @@ async def change_flows(layout: Layout, bridge: str, lines: Iterable[str], *, tim
 async def try_flows(layout: Layout, by_bridge: Mapping[str, Iterable[str]], failed: str) -> None:
     """Change flows on several bridges for a planned move. Errors are logged as `failed` and do not stop the move."""
     for bridge, lines in by_bridge.items():
+        changes = sorted(lines)
         try:
-            await change_flows(layout, bridge, sorted(lines), timeout_s=TRY_TIMEOUT_S)
+            await change_flows(layout, bridge, changes, timeout_s=TRY_TIMEOUT_S + TRY_PER_FLOW_S * len(changes))
         except OvenbirdError as error:
             _log.warning(failed, extra={"bridge": bridge, "error": str(error)})

@@ -33,7 +33,7 @@ def _identifier(host: Host) -> bytes:
 
 
 class IsolationBeacons:
-    """The beacons of one gateway. A forged one can only make it behave like stock OVN."""
+    """The beacons of one gateway. A forged beacon can only make the gateway behave like stock OVN."""
 
     def __init__(self, host: Host, hosts: Iterable[Host], link: Callable[[str], Link]) -> None:
         self._link = link

@@ -329,7 +329,7 @@ def _without_macs(addresses: Addresses, muted: Addresses) -> Addresses:
 
 def _pause(state: State, now_s: float) -> str:
     """Return why ovn-controller must be paused, or ""."""
-    # While sessions come up one at a time, it would claim the routers of the gateways that it does not see yet.
+    # BFD sessions come up one at a time. ovn-controller would claim the routers of gateways that it does not see yet.
     if state.gate.phase is Phase.GATEWAYS or state.first_sessions_s > -math.inf:
         return Phase.GATEWAYS.value
     if now_s < state.move.pause_until_s:

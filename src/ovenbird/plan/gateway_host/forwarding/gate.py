@@ -80,7 +80,8 @@ def awaits_gateways(sessions: Sessions, gateways: Collection[str], ranks: Ranks,
     missing = {peer for peer in gateways if not sessions.get(peer, True)}
     if not missing:
         return False
-    # A gateway that sees this one has released the routers for which this one is first. They are down meanwhile.
+    # A peer that sees this gateway releases the routers for which this gateway has the highest priority.
+    # Those routers are down for as long as this gateway waits.
     is_preempting = ranks.is_first_anywhere and any(sessions.get(peer) for peer in gateways)
     if missing.isdisjoint(ranks.granted):
         return waited_s < GATEWAYS_FIRST_S and not is_preempting

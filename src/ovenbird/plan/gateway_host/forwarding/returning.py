@@ -36,19 +36,22 @@ class Ranks:
     above: Mapping[Announcement, frozenset[str]] = field(default_factory=dict)
     """Address of one of its routers -> the gateways with a higher priority, according to its own copy of SB."""
     granted: Mapping[str, frozenset[Announcement] | None] = field(default_factory=dict)
-    """Gateway whose messages arrive -> the addresses for which that does not outrank it; None if it does not say."""
+    """Peer whose messages arrive -> the addresses for which the peer does not outrank this gateway.
+
+    The value is None if the peer's messages do not say.
+    """
     overruled: Mapping[str, frozenset[Announcement]] = field(default_factory=dict)
-    """Gateway with newer priorities -> the addresses for which that outranks it, although its own copy says not."""
+    """Peer with newer priorities -> the addresses for which the peer outranks this gateway, unlike in the local SB."""
 
     @property
     def is_first_anywhere(self) -> bool:
-        """Whether it has the highest priority for some router."""
+        """Whether this gateway has the highest priority for some router."""
         return not all(self.above.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Awaited:
-    """The addresses that no gateway can serve at the moment, and that this one will serve when its tunnels recover.
+    """The addresses that no gateway can serve at the moment, and that this gateway serves once its tunnels recover.
 
     They are advertised by BGP in the meantime, so that their routes need not spread again after the outage.
     """

@@ -26,7 +26,7 @@ class Subject[Address]:
     mtu: int = 1500
     """The size of its full-size probes. With 0, all its probes are small."""
     has_alternative: bool = False
-    """Whether it is one of several for a prefix, so that a failure matters even if all gateways share it."""
+    """Whether the prefix has other next hops. A failure then matters even if all gateways see it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -179,7 +179,7 @@ def assess(
 
 
 def _with_new_ports(before: Assessment, requirements: Mapping[str, Requirements]) -> Mapping[str, Record]:
-    """Give each new port the record of one like it, so that it is not placed on a gateway that the others avoid."""
+    """Give each new port the record of a port with the same requirements, so that both avoid the same gateways."""
     if requirements is before.requirements:
         return before.records
     by_need = {before.requirements[port]: record for port, record in before.records.items()}

@@ -195,7 +195,7 @@ def _failing(results: Mapping[str, CheckResult]) -> list[str]:
 def _has_result(results: Mapping[str, CheckResult], what: str) -> bool:
     """Return whether a gateway's report tells how a check stands now."""
     if what in results:
-        # A next hop that has never answered this gateway has failed already if it answers another one.
+        # A next hop that has never answered this gateway counts as failed if it answers another gateway.
         return results[what].state is not State.UNKNOWN or results[what].unanswered_probes is not None
     # A next hop is omitted when its network was deleted. An agent that omits the uplink has only just started.
     return bool(results) and what != UPLINK

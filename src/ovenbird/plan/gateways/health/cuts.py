@@ -117,7 +117,10 @@ def out_of_groups(gateways: Collection[str], reports: Reports) -> frozenset[str]
 
 
 def _only_probes_reach(facts: HostFacts, gateway: str, host: str) -> bool:
-    """Return whether a host answers a gateway that has no session with it, because it has left the host's groups."""
+    """Return whether a host answers a gateway's probes although the two have no BFD session.
+
+    That happens when the gateway has left the host's HA chassis groups.
+    """
     tunnels = facts.tunnels
     if host == gateway or host in facts.bfd_up or tunnels is None or tunnels.silent is None:
         return False

@@ -19,13 +19,13 @@ class Finding:
     physnets: frozenset[str]
     """Where it was measured."""
     better: frozenset[str] = frozenset()
-    """The gateways that are known not to have it, or to have clearly less of it."""
+    """The gateways that are known not to have this fault, or to be clearly less affected."""
     wait_s: float = 0.0
-    """How long it must last."""
+    """How long the fault must last."""
     is_certain: bool = False
-    """Whether it is a fault even if no gateway is better. Otherwise it lasts only while one is."""
+    """Whether the finding counts even if no gateway is better. Otherwise it counts only while a gateway is better."""
     is_shared: bool = False
-    """Whether the other gateways have it too, so that its cause is probably outside them."""
+    """Whether the other gateways have the fault too, so that its cause is probably outside them."""
     settle_s: float = 0.0
     """How much later than the others a gateway may notice that a shared fault has ended."""
     partial_loss: Loss | None = None

@@ -240,7 +240,7 @@ class _Draft:
         )
 
     def decide_declared(self, names: Sequence[str]) -> None:
-        """Decide the order of declared ports that share one, and note it in the placement."""
+        """Decide the gateway order that some declared ports share, and record that order in the placement."""
         placement = self._orders.placement
         placed = [name for name in names if name in placement.routers]
         group = [declared_state(self._conditions.ports.declared[name], placement, self._conditions) for name in placed]

@@ -49,7 +49,7 @@ class FailbackState:
     adopted_s: float = -math.inf
     """When the order was last changed to follow a failover."""
     preferred_failed_s: float = -math.inf
-    """When the preferred gateway last had a worse fault than the first one."""
+    """When the preferred gateway last had a worse fault than the gateway with the highest priority."""
     partitioned: frozenset[str] = frozenset()
     """The gateways that were partitioned at the last decision."""
     rejoined_s: float = -math.inf
@@ -57,7 +57,7 @@ class FailbackState:
     asked_s: float | None = None
     """Since when a change of the first gateway has been waiting for the hosts that use the router."""
     unclaimed_s: float | None = None
-    """Since when no gateway of the group claims it. At a large site, the old one needs seconds to release it too."""
+    """Since when no gateway of the group claims the port. At a large site, releasing it also takes seconds."""
     unaware: str = ""
     """A gateway whose move was undone, until it has confirmed that. It counts as healthy for a few more seconds."""
 

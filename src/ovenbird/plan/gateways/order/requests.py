@@ -150,7 +150,7 @@ def single_move(
 
 
 def preferring_another(router: str, gateway: str, routers: Sequence[RouterState]) -> list[str]:
-    """Return the router and those that move with it, unless this gateway is their preferred one."""
+    """Return the router and the routers that move with it, except those that prefer this gateway."""
     found = next(each for each in routers if each.name == router)
     return [each.name for each in _moving_along(found, routers) if (each.requested or each.preferred) != gateway]
 
