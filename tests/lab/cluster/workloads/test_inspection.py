@@ -1,7 +1,10 @@
 """A user sees a workload's traffic, drops and packets from a machine that is neither its host nor a central host."""
 
 import json
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import takewhile
 
 import pytest
 from tests.lab.cluster.site import ADDRESS, FULL, RunningCluster, ping
@@ -31,9 +34,22 @@ def desk(site: RunningCluster):
         site.api.delete(f"/v1/access/{role}")
 
 
-def flooding(site: RunningCluster, seconds: int):
-    words = ["ping", "-q", "-i", "0.005", "-s", "1300", "-w", str(seconds), ADDRESS["vm2"]]
-    return site.workload("vm1").run(words, timeout_s=60)
+@contextmanager
+def flooding(site: RunningCluster):
+    """Send traffic until the block ends. A capture with a size limit needs it, however late it starts."""
+    words, ended = ["ping", "-q", "-i", "0.005", "-s", "1300", "-w", "2", ADDRESS["vm2"]], threading.Event()
+
+    def flood():
+        for _ in takewhile(lambda _: not ended.is_set(), range(90)):
+            site.workload("vm1").run(words, timeout_s=60)
+
+    with ThreadPoolExecutor() as pool:
+        sending = pool.submit(flood)
+        try:
+            yield
+        finally:
+            ended.set()
+        sending.result()
 
 
 def captures_running(site: RunningCluster) -> bool:
@@ -42,8 +58,7 @@ def captures_running(site: RunningCluster) -> bool:
 
 @pytest.mark.ci
 def test_capture_is_filtered_limited_audited_and_readable_by_tcpdump(site: RunningCluster, desk):
-    with ThreadPoolExecutor() as pool:
-        pool.submit(flooding, site, 9)
+    with flooding(site):
         top = json.loads(desk("ovenbird port top --limit 2 -o json", "read").stdout)["ports"]
         done = desk("ovenbird port capture vm1 'icmp[icmptype] == icmp-echo' --duration 1 | tcpdump -n -r -")
         limited = desk("ovenbird port capture vm1 --size 1 -w /tmp/one.pcap; stat -c %s /tmp/one.pcap")
