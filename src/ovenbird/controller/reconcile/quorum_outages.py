@@ -17,7 +17,7 @@ from ovenbird.model.records.marks import LOGGED_STATE_MARK
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.status.events import read_reported_state
 from ovenbird.plan.status.quorum_outage import QUORUM_BACK, Outage, outage_events
-from ovenbird.process.system.tcp import is_listening
+from ovenbird.process.system.tcp import host_answers
 
 POLL_S = 1.0
 
@@ -47,12 +47,7 @@ async def _watch(store: Store) -> Outage:
 
 
 async def _answers(host: Host) -> bool:
-    """Return whether a host's kernel answers, whatever runs on it."""
-    with suppress(OSError):  # includes TimeoutError
-        async with asyncio.timeout(POLL_S):
-            await is_listening(host.address, Database.OVENBIRD.client_port)
-            return True
-    return False
+    return await host_answers(host.address, Database.OVENBIRD.client_port, timeout_s=POLL_S)
 
 
 def _propose(store: Store, outage: Outage) -> Proposal[None]:

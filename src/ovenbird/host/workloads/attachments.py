@@ -17,10 +17,10 @@ from typing import Any
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.switch.database import view_of
-from ovenbird.host.switch.link import give_to_userspace, return_to_kernel
+from ovenbird.host.switch.link import give_to_userspace, has_interface, return_to_kernel
 from ovenbird.host.workloads import namespace
 from ovenbird.host.workloads.declared_port import DeclaredPorts, ObjectWatch
-from ovenbird.host.workloads.interface import host_usage, interface_exists, responds_to_arp
+from ovenbird.host.workloads.interface import host_usage, responds_to_arp
 from ovenbird.host.workloads.namespace import InterfaceState, Workload
 from ovenbird.host.workloads.record import Record
 from ovenbird.model.cluster import INTEGRATION_BRIDGE, Cluster
@@ -267,7 +267,7 @@ class Attachments:
         why = why_not_interface(name, host) if host is not None else ""
         if why or not isinstance(name, str):
             raise Refused(why, code="interface_taken", subject=port, hint="attach the workload's own interface")
-        if not interface_exists(name):
+        if not has_interface(name):
             raise Refused(f"interface {name!r} does not exist on {self._node}", code="no_interface", subject=port)
         used = next((each for each, made in self._record.made.items() if made["interface"] == name), "")
         if used not in ("", port):

@@ -17,11 +17,6 @@ REPLY_TIMEOUT_S = 0.3
 _IFF_UP = 1
 
 
-def interface_exists(name: str) -> bool:
-    """Return whether the interface exists on this host."""
-    return Path("/sys/class/net", name).exists()
-
-
 def is_admin_up(name: str) -> bool:
     """Return whether the interface exists and has been set up, with or without a carrier."""
     try:

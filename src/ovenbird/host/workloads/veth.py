@@ -3,8 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from ovenbird.host.switch.link import give_to_userspace
-from ovenbird.host.workloads.interface import interface_exists
+from ovenbird.host.switch.link import give_to_userspace, has_interface
 from ovenbird.plan.objects.port_settings import PortSettings
 from ovenbird.process.command import CommandFailed, run
 
@@ -25,7 +24,7 @@ class Veth:
     async def create(self, settings: PortSettings, *, is_userspace: bool) -> None:
         """Create or complete the pair. The host's end stays down until `set_up`."""
         link = ("address", settings.mac, "mtu", str(settings.mtu))
-        if not interface_exists(self.host_end):
+        if not has_interface(self.host_end):
             place = ("netns", str(self.namespace)) if self.namespace else ()
             peer = ("peer", "name", self.inner, *link, *place)
             await run("ip", "link", "add", self.host_end, "mtu", str(settings.mtu), "type", "veth", *peer)
@@ -64,8 +63,8 @@ def _number_of(interface: str) -> int:
 async def delete_veth(host_end: str) -> None:
     """Delete a pair. It is no error if it is gone, or goes with its namespace meanwhile."""
     try:
-        if interface_exists(host_end):
+        if has_interface(host_end):
             await run("ip", "link", "delete", host_end)
     except CommandFailed:
-        if interface_exists(host_end):
+        if has_interface(host_end):
             raise

@@ -35,6 +35,7 @@ from ovenbird.plan.admission.layouts.dns_names import check_dns_names
 from ovenbird.plan.admission.layouts.untagged import check_untagged_networks
 from ovenbird.plan.admission.mistakes import check_empty_lists, check_split_rules
 from ovenbird.plan.admission.objects import ObjectChecks
+from ovenbird.plan.admission.pool_usage import NETWORK_KINDS
 from ovenbird.plan.admission.review.concerns import Site
 from ovenbird.plan.admission.review.rules import review
 from ovenbird.plan.admission.topology import TopologyChecks
@@ -49,7 +50,6 @@ from ovenbird.plan.objects.security_groups import widenings
 
 _SUGGESTIONS = 5
 """Number of missing objects for which a similar name is suggested. A long list of names is unlikely to be typos."""
-_NETWORKS = "Network", "ExternalNetwork"
 _LINK_LOCAL = parse_subnet("169.254.0.0/16")
 
 
@@ -393,7 +393,7 @@ def _not_found(key: Key, base: Inventory | None) -> Problem:
 
 def _in_use(key: Key, draft: Draft) -> Problem | None:
     users = sorted(draft.users(key), key=natural_order)
-    if key.kind in _NETWORKS and any(draft.get(Key(kind, key.name)) for kind in _NETWORKS):
+    if key.kind in NETWORK_KINDS and any(draft.get(Key(kind, key.name)) for kind in NETWORK_KINDS):
         users = [user for user in users if user.kind != "LoadBalancer"]  # it refers to either kind
     if not users:
         return None

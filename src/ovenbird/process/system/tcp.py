@@ -4,10 +4,20 @@ import asyncio
 import socket
 import struct
 from collections.abc import Iterable
+from contextlib import suppress
 
 from ovenbird.process.command import run
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+
+
+async def host_answers(address: str, port: int, *, timeout_s: float) -> bool:
+    """Return whether a host's kernel accepts or refuses a connection in time, whatever runs on that host."""
+    with suppress(OSError):  # includes TimeoutError
+        async with asyncio.timeout(timeout_s):
+            await is_listening(address, port)
+            return True
+    return False
 
 
 async def is_listening(address: str, port: int) -> bool:

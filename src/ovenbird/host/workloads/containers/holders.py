@@ -11,7 +11,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.plan.chassis.guests import port_of
 from ovenbird.process.command import run
-from ovenbird.process.system.tcp import is_listening
+from ovenbird.process.system.tcp import host_answers
 
 READ_S = 5.0
 SILENCE_S = 2
@@ -55,11 +55,7 @@ async def _is_alive(addresses: set[str]) -> bool:
 
 
 async def _answers_tcp(address: str) -> bool:
-    with suppress(OSError):  # includes TimeoutError
-        async with asyncio.timeout(SILENCE_S):
-            await is_listening(address, MIGRATION_PORT)
-            return True
-    return False
+    return await host_answers(address, MIGRATION_PORT, timeout_s=SILENCE_S)
 
 
 async def _answers_ping(address: str) -> bool:

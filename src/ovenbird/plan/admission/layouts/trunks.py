@@ -12,7 +12,7 @@ def check_trunk(key: Key, spec: Port, view: InventoryView, found: Findings) -> N
     """Check a port as a member of a trunk, and as the parent of one."""
     if not (spec.parent or spec.holders):
         return
-    for child, *_ in view.memoized(_children, key).values():
+    for child, *_ in view.memoized(trunk_ports, key).values():
         what, field = ("is itself in a trunk", "parent") if spec.parent else ("is a virtual IP", "holders")
         places = found.latest_first(FieldRef(child, ("parent",)), FieldRef(key, (field,)))
         if found.once("parent", key):
@@ -28,12 +28,12 @@ def _check_child(key: Key, parent: Key, vlan: int, view: InventoryView, found: F
         found.missing(parent, FieldRef(key, ("parent",)))
     elif (spec.parent or spec.holders) and found.once("checked as a parent", parent):
         check_trunk(parent, spec, view, found)
-    elif (first := found.earliest(view.memoized(_children, parent)[vlan])) != key:
+    elif (first := found.earliest(view.memoized(trunk_ports, parent)[vlan])) != key:
         message = f"VLAN {vlan} of {parent} is already used by {first}{found.line_note(first)}"
         found.problem(message, FieldRef(key, ("vlan",)), hint="choose another VLAN ID")
 
 
-def _children(view: InventoryView, parent: Key) -> Mapping[int, list[Key]]:
+def trunk_ports(view: InventoryView, parent: Key) -> Mapping[int, list[Key]]:
     """Return the ports in a parent's trunk by their VLAN."""
     children = defaultdict[int, list[Key]](list)
     for user in sorted(view.users(parent)):

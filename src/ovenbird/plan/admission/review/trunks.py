@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from ovenbird.model.objects.kinds import Declared, Key, Network, Port, Router
 from ovenbird.plan.admission.findings import FieldRef
+from ovenbird.plan.admission.layouts.trunks import trunk_ports
 from ovenbird.plan.admission.review.concerns import Concern, Site
 from ovenbird.plan.objects.inventory import InventoryView
 from ovenbird.plan.objects.port_settings import next_hop_ports
@@ -20,7 +21,7 @@ def trunk_concerns(declared: Declared, site: Site) -> Iterator[Concern]:
         router = Key("Router", network.router) if network and network.router else None
         if router and declared.key in view.memoized(_trunk_hops, router):
             yield _unprobed(declared.key, FieldRef(declared.key, ("parent",)))
-    if len(set(spec.hosts)) > 1 and not site.capabilities.migrates_trunks and _has_children(declared.key, view):
+    if len(set(spec.hosts)) > 1 and not site.capabilities.migrates_trunks and trunk_ports(view, declared.key):
         yield Concern(
             rule="trunk.migration",
             message="before OVN 25.03, both hosts claim the ports in a trunk during the live migration of its guest",
@@ -34,11 +35,6 @@ def next_hops_in_trunks(declared: Declared, site: Site) -> Iterator[Concern]:
     """Refuse a router's ECMP routes through a port in a trunk."""
     for port in sorted(site.view.memoized(_trunk_hops, declared.key)):
         yield _unprobed(port, FieldRef(declared.key, ("routes",)))
-
-
-def _has_children(parent: Key, view: InventoryView) -> bool:
-    users = (view.spec(Port, user.name) for user in view.users(parent) if user.kind == "Port")
-    return any(spec and spec.parent for spec in users)
 
 
 def _trunk_hops(view: InventoryView, router: Key) -> frozenset[Key]:
